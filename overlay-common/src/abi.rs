@@ -120,7 +120,7 @@ pub mod map {
     pub const FLOW_USE: &str = "FLOW_USE";
     /// Index 0 → `Pending` per CPU: what these counters lack.
     pub const FLOW_PENDING: &str = "FLOW_PENDING";
-    /// Up to 0.2.0, the flows without an answer.
+    /// Up to 0.2.0, the flows without a reply.
     pub const FLOW_NEW: &str = "FLOW_NEW";
     /// The `FLOW` of the earlier programs while these are replaced, otherwise an empty map. Not pinned under this name.
     pub const EARLIER_FLOW: &str = "EARLIER_FLOW";

@@ -29,8 +29,8 @@ shared! {
     }
 }
 
-/// [`Endpoint::flags`]: its network has VIPs, so an arriving packet may be an answer that must be rewritten.
-pub const ENDPOINT_BALANCED: u16 = 1;
+/// [`Endpoint::flags`]: its network has VIPs, so an arriving packet may be a reply that must be rewritten.
+pub const ENDPOINT_REVERSE_NAT: u16 = 1;
 /// [`Endpoint::flags`]: its network is encrypted on the underlay.
 pub const ENDPOINT_ENCRYPTED: u16 = 2;
 
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn a_value_belongs_to_its_own_key_and_one_of_an_earlier_release_to_any() {
         let earlier = Endpoint {
-            flags: ENDPOINT_BALANCED | ENDPOINT_ENCRYPTED,
+            flags: ENDPOINT_REVERSE_NAT | ENDPOINT_ENCRYPTED,
             ..Endpoint::new_zeroed()
         };
         let value = earlier.belonging_to(&key(7, 2));

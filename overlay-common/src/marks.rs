@@ -14,7 +14,7 @@ pub const MARK_FORBIDDEN: u32 = 0x6f7a;
 /// no rule.
 pub const MARK_REFUSAL: u32 = 0x6f7b;
 
-/// The mark of a container's packet for whose connection there is no room. It is refused in the same way.
+/// The mark of a container's packet whose connection exceeds the quota. The packet is refused in the same way.
 pub const MARK_NO_ROOM: u32 = 0x6f7c;
 
 /// The priority (`skb->priority`) of a host's UDP socket that is connected to a published port. Unlike a mark, it survives
@@ -38,6 +38,6 @@ pub mod tc_index {
     /// The packet exceeds the MTU of the container whose host end its mark names. It has no other bits either.
     pub const OVERSIZE: u16 = 0x0680;
 
-    /// The packet is a copy, which `to_container` judges and discards.
+    /// The packet is a copy, which `to_container` checks against the rules and discards.
     pub const TRIAL: u16 = 0x0690;
 }

@@ -7,7 +7,7 @@ shared! {
     pub struct Node [32] {
         /// The far end of the gateway's veth pair, which gets the clients that the host has forwarded; 0 if
         /// there is no gateway.
-        pub gateway_ifindex: u32,
+        pub gateway_far: u32,
         /// Largest layer-3 packet on the gateway, bytes.
         pub gateway_mtu: u32,
         /// VNI of the `ingress` network, in which nodes forward packets of published ports; 0: none.
@@ -32,9 +32,9 @@ shared! {
 
 /// [`Node::direct`]: which clients of published ports skip the host's netfilter. All:
 pub const DIRECT_ALL: u8 = 0;
-/// Those of ports with direct server return, and the connections that do so already.
-pub const DIRECT_RETURN: u8 = 1;
-/// Only the connections that do so already.
+/// Clients of ports with direct server return take the direct path, as do connections that take it already.
+pub const DIRECT_FOR_DSR: u8 = 1;
+/// Only connections that take the direct path already.
 pub const DIRECT_OPEN: u8 = 2;
 /// None.
 pub const DIRECT_NONE: u8 = 3;
@@ -47,7 +47,7 @@ impl Node {
     }
 }
 
-/// Where the agent answers DNS: an address of the gateway's near end, and of the DNS server's namespace.
+/// Where the agent serves DNS: an address of the gateway's near end, and of the DNS server's namespace.
 pub const DNS_IPV4: [u8; 4] = [169, 254, 53, 53];
 /// The same for IPv6: `fd6f:7665:726c:53::53`.
 pub const DNS_IPV6: [u8; 16] = [

@@ -134,7 +134,7 @@ pub const SESSION_KNOWN: u8 = 8;
 /// [`Flow::allowed`](crate::flow::Flow::allowed): by the rules of the sender.
 pub const ALLOWED_BY_SENDER: u32 = 1;
 
-/// By those of the receiver.
+/// The same for the receiver's rules.
 pub const ALLOWED_BY_RECEIVER: u32 = 2;
 
 /// What is added to an entry of `RULE_EPOCH`. The bits below stay free for the `ALLOWED_` flags.
@@ -143,7 +143,7 @@ pub const EPOCH_STEP: u32 = 4;
 /// Entries of `RULE_EPOCH`. The first is part of every sum.
 pub const EPOCHS: u32 = 16_384;
 
-/// The entry of `RULE_EPOCH` that changes with the names and the rules of whoever has this address. A connection is judged
+/// The entry of `RULE_EPOCH` that changes with the names and the rules of whoever has this address. A connection is checked
 /// again when the sum for its addresses has changed, so a container that starts costs the others nothing.
 #[inline(always)]
 pub const fn epoch_slot(address: &Address) -> u32 {

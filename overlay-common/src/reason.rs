@@ -89,7 +89,7 @@ reasons! {
     UnknownFlow = 43, "unknown-flow", "a container sent a reply or an ICMP error to a service for a flow that is unknown or has ended";
     /// IPv6 extension headers before the transport header of a packet for a VIP.
     Untranslatable = 44, "untranslatable", "packets to services must not have IPv6 extension headers other than the fragment header";
-    /// A new connection needs an entry, and its owner gets no more.
+    /// A new connection needs an entry, and its quota is used up.
     TableFull = 45, "table-full",
         "a new connection was refused because the table of connections is nearly full; `overlay status` shows who uses \
          it, and datapath.limits.flows sets its size";

@@ -86,11 +86,11 @@ shared! {
         pub client: [u8; 16],
     }
 
-    /// Value: what answers at a published port.
+    /// Value: the service at a published port.
     pub struct Port [32] {
         /// Backends on all nodes.
         pub everywhere: Ring,
-        /// Those on this node.
+        /// The backends on this node.
         pub here: Ring,
         pub service: u32,
         /// The network in which the backends' addresses are.
@@ -130,7 +130,7 @@ pub const EVERY_IPV6: Address = Address::UNSPECIFIED;
 
 /// [`PortKey::address`]: every address of this one's family.
 #[inline(always)]
-pub const fn every_like(address: &Address) -> Address {
+pub const fn wildcard_for(address: &Address) -> Address {
     if address.is_v4() {
         EVERY_IPV4
     } else {
@@ -138,9 +138,9 @@ pub const fn every_like(address: &Address) -> Address {
     }
 }
 
-/// [`Port::flags`]: the backend's node answers the client directly, not through the entry node.
+/// [`Port::flags`]: the backend's node replies to the client directly, not through the entry node.
 pub const PORT_DIRECT_RETURN: u16 = 1;
-/// [`Port::flags`]: only backends of this node answer.
+/// [`Port::flags`]: only backends of this node are chosen.
 pub const PORT_HOST: u16 = 2;
 /// [`Port::flags`]: nodes encrypt its packets when they send them to each other.
 pub const PORT_ENCRYPTED: u16 = 4;

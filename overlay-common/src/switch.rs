@@ -26,7 +26,7 @@ shared! {
         pub peer: u32,
     }
 
-    /// Key of `LISTENER`: one place in a list of those who get a copy of a group's frames. The value is a host end or a
+    /// Key of `LISTENER`: one place in a list of the listeners that get a copy of a group's frames. The value is a host end or a
     /// peer, or 0 for a gap. A list ends at its first missing place.
     pub struct ListenerKey [24] {
         /// A multicast address, or one of the `GROUP_` addresses.

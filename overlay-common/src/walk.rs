@@ -33,7 +33,7 @@ pub enum Walk {
     Copied = 12,
     /// From a container to a VIP, sent on to a task.
     Balanced = 20,
-    /// A task's answer, delivered with the VIP as its source.
+    /// A task's reply, delivered with the VIP as its source.
     BalancedReply = 21,
     /// A TCP connection to a VIP refused or ended with a reset.
     Reset = 22,
@@ -51,11 +51,11 @@ pub enum Walk {
     MeshSent = 35,
     /// From a client of another entry node to a task of this node.
     MeshDelivered = 36,
-    /// A task's answer to the entry node.
+    /// A task's reply to the entry node.
     MeshReplied = 37,
-    /// A task's answer straight to the client.
+    /// A task's reply straight to the client.
     PublishedReply = 38,
-    /// The answer of another node's task to the client.
+    /// The reply of another node's task to the client.
     MeshReturned = 39,
     /// As `MeshSent`, but sent by the XDP program.
     MeshSentEarly = 40,

@@ -60,7 +60,7 @@ fn to_container(context: TcContext) -> Action {
     }
 }
 
-/// TC ingress of the underlay device.
+/// TC ingress of the host's Ethernet devices, and of the gateway's far end.
 #[classifier]
 fn from_underlay(context: TcContext) -> Action {
     run(context, Hook::FromUnderlay, hook::from_underlay::decide)
@@ -156,25 +156,25 @@ fn sock_sendmsg6(context: SockAddrContext) -> Allowed {
 /// `recvfrom` and its like of an IPv4 socket.
 #[cgroup_sock_addr(recvmsg4)]
 fn sock_recvmsg4(context: SockAddrContext) -> Allowed {
-    socket::name(&mut Sock::v4(context))
+    socket::restore_address(&mut Sock::v4(context))
 }
 
 /// `recvfrom` and its like of an IPv6 socket, which may have got the datagram from an IPv4-mapped address.
 #[cgroup_sock_addr(recvmsg6)]
 fn sock_recvmsg6(context: SockAddrContext) -> Allowed {
-    socket::name(&mut Sock::v6(context))
+    socket::restore_address(&mut Sock::v6(context))
 }
 
 /// `getpeername` of an IPv4 socket.
 #[cgroup_sock_addr(getpeername4)]
 fn sock_peername4(context: SockAddrContext) -> Allowed {
-    socket::name(&mut Sock::v4(context))
+    socket::restore_address(&mut Sock::v4(context))
 }
 
 /// `getpeername` of an IPv6 socket.
 #[cgroup_sock_addr(getpeername6)]
 fn sock_peername6(context: SockAddrContext) -> Allowed {
-    socket::name(&mut Sock::v6(context))
+    socket::restore_address(&mut Sock::v6(context))
 }
 
 /// `bind` of an IPv4 socket.

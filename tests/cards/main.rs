@@ -50,11 +50,7 @@ impl Scene {
         for [(near, _), (far, eth0)] in &self.networks {
             let address = eth0.addresses()[0];
             await_reply(near, address, TIMEOUT).expect(when);
-            let exchange = Exchange {
-                client: near.namespace(),
-                server: far.namespace(),
-                address,
-            };
+            let exchange = Exchange::new(near.namespace(), far.namespace(), address);
             let full = eth0.link.mtu as usize - 28;
             let sizes = [1, full, 3 * full];
             if let Err(error) = exchange

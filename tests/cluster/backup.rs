@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, net::IpAddr, thread::sleep, time::Duration};
 
 use overlay_tests::{
-    Binaries, Host, Session, Swarm, Wiring, interrupt, process,
+    Host, Swarm, Wiring, interrupt, process,
     swarm::{AGREED, await_reply, text},
     traffic::{Flood, ping},
 };
@@ -41,11 +41,9 @@ fn nodes(host: &Host) -> BTreeSet<(String, String)> {
 
 #[test]
 fn containers_go_on_and_the_removed_node_stays_out_when_a_new_host_restores_the_swarm() {
-    let session = Session::for_test().expect("a session");
-    let binaries = Binaries::find().expect("programs");
-    let names = ["a", "v", "w", "x", "n"];
-    let swarm = Swarm::besides(session, Wiring::default(), &names, 4, &binaries, "");
-    let mut swarm = swarm.expect("a swarm and a host beside it");
+    let mut swarm =
+        Swarm::with(Wiring::default(), &["a", "v", "w", "x", "n"], 4, "").expect("a swarm");
+    swarm.host_mut(4).start_agent().expect("a host beside it");
     swarm.network("blue", &[]).expect("a network");
     let (one, eth0) = swarm.guest(1, "blue", "one").expect("a container");
     let mut addresses = eth0.addresses();
@@ -123,10 +121,7 @@ fn containers_go_on_and_the_removed_node_stays_out_when_a_new_host_restores_the_
 }
 
 fn uninstall(host: &Host, option: &str) -> anyhow::Result<String> {
-    let mut command = host.namespace().command(&host.binaries().agent);
-    command.arg("--data-dir").arg(host.data_dir());
-    command.arg("--run-dir").arg(host.run_dir());
-    process::run(command.args(["uninstall", option]))
+    process::run(host.agent_command().args(["uninstall", option]))
 }
 
 #[test]

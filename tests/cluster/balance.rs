@@ -6,10 +6,11 @@ use std::{
 };
 
 use overlay_tests::{
-    Binaries, Container, Namespace, Service, Session, Swarm, Wiring, interrupt,
+    Container, Namespace, Service, Swarm, Wiring, interrupt,
     service::{PORT, UdpTask, published, refusal},
     swarm::AGREED,
     traffic::{RequestKind, Target},
+    words,
 };
 
 /// The host outside of the swarm.
@@ -17,18 +18,8 @@ const OUTSIDE: usize = 3;
 
 /// Three nodes and a host beside them, with these lines of configuration.
 fn swarm(lines: &str) -> Swarm {
-    let session = Session::for_test().expect("a session");
-    let binaries = Binaries::find().expect("programs");
-    let names = ["a", "b", "c", "x"];
-    let swarm = Swarm::besides(
-        session,
-        Wiring::default(),
-        &names,
-        OUTSIDE,
-        &binaries,
-        lines,
-    );
-    let swarm = swarm.expect("a swarm");
+    let swarm =
+        Swarm::with(Wiring::default(), &["a", "b", "c", "x"], OUTSIDE, lines).expect("a swarm");
     let addresses = ["--subnet=10.9.0.0/24", "--ip-range=10.9.0.128/25"];
     swarm.network("blue", &addresses).expect("a network");
     swarm
@@ -115,13 +106,7 @@ fn a_service_answers_at_its_fixed_vip_and_moves_to_another() {
 
     await_tasks(from, vip(80), &["one"]);
     assert_eq!(service.vips(2, "blue").expect("its name"), [vip(80).ip()]);
-    let second = [
-        "service",
-        "create",
-        "--name=db",
-        "--network=blue",
-        "--vip=10.9.0.80",
-    ];
+    let second = words("service create --name=db --network=blue --vip=10.9.0.80");
     let refused = refusal(&swarm[0], &second).expect("refused");
     assert!(
         refused.contains("is the virtual IP of service web"),

@@ -3,7 +3,7 @@
 
 use std::{
     fs,
-    net::{IpAddr, Ipv4Addr, UdpSocket},
+    net::{IpAddr, Ipv4Addr},
     os::unix::net::{UnixListener, UnixStream},
     path::PathBuf,
     thread,
@@ -11,7 +11,7 @@ use std::{
 };
 
 use overlay_tests::{
-    Binaries, Container, Host, Service, Session, Swarm, Wiring, interrupt,
+    Container, Host, Service, Swarm, Wiring, eventually, interrupt,
     swarm::{AGREED, await_reply},
 };
 
@@ -28,19 +28,7 @@ struct Scene {
 
 impl Scene {
     fn new(configuration: &str) -> Self {
-        let (session, binaries) = (
-            Session::for_test().expect("a session"),
-            Binaries::find().expect("programs"),
-        );
-        let swarm = Swarm::configured(
-            session,
-            Wiring::default(),
-            &["a", "b"],
-            1,
-            &binaries,
-            configuration,
-        )
-        .expect("a swarm");
+        let swarm = Swarm::with(Wiring::default(), &["a", "b"], 2, configuration).expect("a swarm");
         swarm.network(BLUE, &[]).expect("a network");
         let guests = [(0, "one"), (1, "two")].map(|(place, name)| {
             let (guest, attached) = swarm.guest(place, BLUE, name).expect("a container");
@@ -160,7 +148,7 @@ fn closed_and_narrow_paths_are_named() {
             .ip(&["route add 192.0.2.2 dev eth0 mtu 1400"])
             .expect("a route");
         let is_mended = || scene.findings().iter().all(|line| !line.contains("loses"));
-        assert!(interrupt::wait_until(AGREED, is_mended).expect("no interruption"));
+        eventually(AGREED, "is mended", is_mended);
         scene.swarm[0]
             .namespace()
             .ip(&["route delete 192.0.2.2"])
@@ -211,8 +199,7 @@ fn failures_on_a_worker_are_named_on_the_manager_and_mend_themselves() {
             .contains("allow_from")
     );
 
-    let socket = two.namespace().run(|| UdpSocket::bind("0.0.0.0:0"));
-    let socket = socket.expect("the namespace").expect("a socket");
+    let socket = two.namespace().udp("0.0.0.0:0", AGREED).expect("a socket");
     scene.without_file(|_| {
         socket
             .join_multicast_v4(&Ipv4Addr::new(239, 1, 2, 3), &Ipv4Addr::UNSPECIFIED)
@@ -271,10 +258,7 @@ fn await_path_problems(host: &Host, count: usize) {
             .as_array()
             .map_or(0, Vec::len)
     };
-    assert!(
-        interrupt::wait_until(NOTICED, || listed() == count).expect("no interruption"),
-        "{count}"
-    );
+    eventually(NOTICED, count, || listed() == count);
 }
 
 #[test]
@@ -374,8 +358,7 @@ fn the_driver_gets_its_socket_once_that_is_possible() {
 
     fs::remove_file(plugins).expect("no obstacle");
 
-    let listens = interrupt::wait_until(NOTICED, || UnixStream::connect(&driver).is_ok());
-    assert!(listens.expect("no interruption"));
+    eventually(NOTICED, "listens", || UnixStream::connect(&driver).is_ok());
     assert!(
         scene
             .findings()

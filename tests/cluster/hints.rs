@@ -1,7 +1,7 @@
 //! Hints and warnings that commands print besides their result.
 
 use overlay_tests::{
-    Container, Swarm, interrupt, process,
+    Container, Swarm, eventually, interrupt, process,
     swarm::{AGREED, Role, await_reply},
 };
 
@@ -98,11 +98,10 @@ fn status_counts_the_gossip_between_the_nodes() {
     assert!(gossip()["received"].as_u64() > Some(0), "{}", gossip());
     let is_empty = interrupt::wait_until(AGREED, || gossip()["queued"] == 0);
     assert!(is_empty.expect("no interruption"), "{}", gossip());
-    let is_counted = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "managers are heard", || {
         let status = swarm[1].status().expect("a status");
         status["cluster"]["heard_unix_s"].as_u64() > Some(0)
     });
-    assert!(is_counted.expect("no interruption"), "managers are heard");
     let nodes = swarm[0].overlay_json(&["node", "inspect", "self"]);
     let version = &nodes.expect("a node")[0]["description"]["engine_version"];
     assert_eq!(version, env!("CARGO_PKG_VERSION"));
@@ -112,11 +111,10 @@ fn status_counts_the_gossip_between_the_nodes() {
 fn a_rotation_that_waits_names_the_node_and_the_way_out() {
     let mut swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
     swarm.host_mut(1).kill_agent().expect("a killed agent");
-    let failed = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "b is missed", || {
         let status = swarm[0].status().expect("a status");
         status["cluster"]["gossip"]["failed"] == 1
     });
-    assert!(failed.expect("no interruption"), "b is missed");
 
     let rotated = process::capture(&mut swarm[0].cli(&["swarm", "ca", "--rotate"]));
     let rotated = rotated.expect("an end");
@@ -126,12 +124,11 @@ fn a_rotation_that_waits_names_the_node_and_the_way_out() {
         assert!(rotated.stderr.contains(message), "{}", rotated.stderr);
     }
     swarm[0].overlay(&["node", "rm", "b"]).expect("node rm");
-    let over = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "the rotation ends", || {
         swarm[0]
             .overlay_json(&["swarm", "ca"])
             .is_ok_and(|root| root["outdated_nodes"] == 0)
     });
-    assert!(over.expect("no interruption"), "the rotation ends");
 }
 
 #[test]
@@ -147,5 +144,5 @@ fn a_manager_without_containers_lists_those_of_another_node() {
             .contains("web")
     };
 
-    assert!(interrupt::wait_until(AGREED, is_listed).expect("no interruption"));
+    eventually(AGREED, "is listed", is_listed);
 }

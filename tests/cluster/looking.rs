@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use overlay_tests::{Container, Swarm, interrupt, process::Daemon, swarm::AGREED};
+use overlay_tests::{Container, Swarm, eventually, interrupt, process::Daemon, swarm::AGREED};
 use serde_json::Value;
 
 /// An address of the first network that nobody has.
@@ -64,7 +64,7 @@ fn monitor_follows_a_service() {
     let monitor = Daemon::start("overlay monitor", &mut command, &log).expect("started");
     let printed = || fs::read_to_string(&log).expect("a log");
     let waits = || printed().contains("waiting for dropped packets with service=shop");
-    assert!(interrupt::wait_until(AGREED, waits).expect("no interruption"));
+    eventually(AGREED, "waits", waits);
 
     for sender in [&db, &web] {
         let ping = ["-c", "1", "-W", "1", NOBODY];

@@ -6,7 +6,7 @@ use std::{
 };
 
 use overlay_tests::{
-    Swarm, interrupt,
+    Swarm, eventually, interrupt,
     swarm::{AGREED, await_reply},
     traffic::{Flood, ping},
 };
@@ -23,10 +23,9 @@ fn start() -> Swarm {
 
 fn await_leader(swarm: &Swarm, asked: usize, but: usize) -> Duration {
     let begun = Instant::now();
-    let elected = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "nobody leads", || {
         swarm.leader(asked).is_some_and(|leader| leader != but)
     });
-    assert!(elected.expect("no interruption"), "nobody leads");
     begun.elapsed()
 }
 
@@ -42,7 +41,7 @@ fn the_leaders_death_loses_no_acknowledged_write() {
             swarm.host_mut(leader).kill_agent().expect("a kill");
         }
         let name = format!("n{number}");
-        let made = interrupt::wait_until(AGREED, || {
+        eventually(AGREED, format!("network {name}"), || {
             let made = swarm[survivor].overlay(&["network", "create", "--attachable", &name]);
             match made {
                 Ok(_) => true,
@@ -50,7 +49,6 @@ fn the_leaders_death_loses_no_acknowledged_write() {
                 Err(error) => format!("{error:#}").contains("already exists"),
             }
         });
-        assert!(made.expect("no interruption"), "network {name}");
         acknowledged.insert(name);
         let guest = format!("g{number}");
         let (_, eth0) = swarm.guest(3, "blue", &guest).expect("a container");
@@ -61,13 +59,9 @@ fn the_leaders_death_loses_no_acknowledged_write() {
     let lost: Vec<&String> = acknowledged.difference(&there).collect();
     assert!(lost.is_empty(), "lost: {lost:?}");
     swarm.host_mut(leader).start_agent().expect("a start");
-    let caught_up = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "the killed one catches up", || {
         acknowledged.is_subset(&swarm.networks(leader).expect("networks"))
     });
-    assert!(
-        caught_up.expect("no interruption"),
-        "the killed one catches up"
-    );
 }
 
 /// Unlike a killed agent, it closes no connection.
@@ -159,7 +153,7 @@ fn a_minority_refuses_writes_and_says_so() {
     );
 
     swarm.host_mut(others[0]).start_agent().expect("a start");
-    let written = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "a majority writes", || {
         swarm[leader]
             .overlay(&["network", "create", "together"])
             .is_ok()
@@ -168,7 +162,6 @@ fn a_minority_refuses_writes_and_says_so() {
                 .expect("networks")
                 .contains("together")
     });
-    assert!(written.expect("no interruption"), "a majority writes");
 }
 
 /// The change that removes the leader from two managers needs the other one's vote.
@@ -180,7 +173,7 @@ fn the_other_of_two_managers_goes_on(command: impl Fn(&Swarm, usize)) {
     command(&swarm, leader);
 
     let goes_on = || swarm[other].overlay(&["network", "create", "blue"]).is_ok();
-    assert!(interrupt::wait_until(AGREED, goes_on).expect("no interruption"));
+    eventually(AGREED, "goes on", goes_on);
     assert!(swarm.networks(other).expect("networks").contains("blue"));
 }
 

@@ -1,12 +1,13 @@
 //! Metrics of busy agents, as Prometheus gets them.
 
-use std::{net::TcpListener, time::Duration};
+use std::time::Duration;
 
 use overlay_tests::{
-    Binaries, Host, Service, Session, Swarm, Wiring, interrupt, promtool,
+    Host, Service, Swarm, Wiring, interrupt, promtool,
     service::await_service,
     swarm::{AGREED, await_reply},
     traffic::ping,
+    words,
 };
 
 pub(crate) const LISTEN: &str = "metrics: {listen: 127.0.0.1:9469}\n";
@@ -17,20 +18,12 @@ const RETRIED: Duration = Duration::from_secs(20);
 const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/alerts.yaml");
 
 fn swarm(names: &[&str]) -> Swarm {
-    let session = Session::for_test().expect("a session");
-    let binaries = Binaries::find().expect("programs");
-    let swarm = Swarm::configured(session, Wiring::default(), names, 1, &binaries, LISTEN);
-    swarm.expect("a swarm")
+    Swarm::with(Wiring::default(), names, names.len(), LISTEN).expect("a swarm")
 }
 
 /// A page of metrics that promtool accepts.
 pub(crate) fn page(host: &Host) -> String {
-    let request = [
-        "--fail",
-        "--silent",
-        "--show-error",
-        "http://127.0.0.1:9469/metrics",
-    ];
+    let request = words("--fail --silent --show-error http://127.0.0.1:9469/metrics");
     let page = host.namespace().exec("curl", &request).expect("a page");
     promtool::check_metrics(&page).expect("metrics in Prometheus' format");
     page
@@ -113,18 +106,10 @@ fn the_documented_alerts_are_valid() {
 
 #[test]
 fn an_agent_whose_metrics_port_is_taken_works_and_names_it() {
-    let session = Session::for_test().expect("a session");
-    let binaries = Binaries::find().expect("programs");
-    let mut swarm = Swarm::configured(session, Wiring::default(), &["a"], 1, &binaries, LISTEN)
-        .expect("a swarm");
+    let mut swarm = swarm(&["a"]);
     let host = swarm.host_mut(0);
     host.stop_agent().expect("a stopped agent");
-    let listen = || TcpListener::bind("127.0.0.1:9469");
-    let taken = host
-        .namespace()
-        .run(listen)
-        .expect("a thread")
-        .expect("a port");
+    let taken = host.namespace().listen("127.0.0.1:9469").expect("a port");
 
     host.start_agent().expect("an agent");
     let doctor = || {

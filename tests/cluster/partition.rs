@@ -2,12 +2,11 @@
 
 use std::{
     io::{ErrorKind, Read as _, Write as _},
-    net::{Ipv4Addr, TcpListener, TcpStream},
     time::{Duration, Instant},
 };
 
 use overlay_tests::{
-    Container, Service, Swarm, interrupt,
+    Service, Swarm, eventually, interrupt,
     service::{PORT, bring_back, cut_off},
     swarm::{AGREED, await_reply},
     traffic::Flood,
@@ -15,6 +14,13 @@ use overlay_tests::{
 
 /// Long enough for the other nodes to declare it dead.
 const CUT: Duration = Duration::from_mins(1);
+
+fn await_missed(swarm: &Swarm) {
+    eventually(CUT, "the first node misses another", || {
+        let status = swarm[0].status();
+        status.is_ok_and(|status| status["cluster"]["gossip"]["failed"] == 1)
+    });
+}
 
 #[test]
 fn a_node_cut_off_for_a_minute_answers_two_seconds_after_its_return() {
@@ -25,26 +31,15 @@ fn a_node_cut_off_for_a_minute_answers_two_seconds_after_its_return() {
     let (one, first) = swarm.guest(0, "blue", "one").expect("a container");
     let (two, second) = swarm.guest(1, "blue", "two").expect("a container");
     let (_three, third) = swarm.guest(2, "blue", "three").expect("a container");
-    let (to_two, to_three) = (
-        second.need_v4().expect("an address").into(),
-        third.need_v4().expect("an address").into(),
-    );
+    let [to_one, to_two, to_three] = [first, second, third].map(|eth0| eth0.addresses()[0]);
     await_reply(&one, to_two, AGREED).expect("a reply");
     await_reply(&one, to_three, AGREED).expect("a reply");
-    let undisturbed = Flood::start(
-        two.namespace(),
-        first.need_v4().expect("an address").into(),
-        Duration::from_millis(5),
-    )
-    .expect("a flood");
+    let undisturbed =
+        Flood::start(two.namespace(), to_one, Duration::from_millis(5)).expect("a flood");
 
     let cut = &swarm[2];
     cut.namespace().ip(&["link set eth0 down"]).expect("a cut");
-    let failed = interrupt::wait_until(CUT, || {
-        let status = swarm[0].status();
-        status.is_ok_and(|status| status["cluster"]["gossip"]["failed"] == 1)
-    });
-    assert!(failed.expect("no interruption"), "nobody missed it");
+    await_missed(&swarm);
     interrupt::pause(CUT).expect("no interruption");
     cut.namespace().ip(&["link set eth0 up"]).expect("a return");
     let returned = Instant::now();
@@ -63,38 +58,27 @@ fn a_connection_to_a_service_with_rules_survives_a_pause_and_ends_with_its_host(
     swarm.network("blue", &[]).expect("a network");
     let options = ["--network", "blue", "--allow-from", "client"];
     let service = Service::create(&swarm, "db", &options).expect("a service");
-    let task = Container::new(swarm.session(), "task").expect("a container");
-    task.attach(&swarm[1], "blue", &["--service", "db"])
+    let (task, _) = swarm
+        .guest_with(1, "blue", "task", &["--service=db"])
         .expect("a task");
-    let listen = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT));
     let listener = task
         .namespace()
-        .run(listen)
-        .expect("a namespace")
+        .listen(("0.0.0.0", PORT))
         .expect("a socket");
     let (guest, _) = swarm.guest(0, "blue", "client").expect("a container");
     let vip = service.vip(0, "blue").expect("a virtual IP");
     let mut connected = None;
-    let connect = || {
-        let stream = guest
-            .namespace()
-            .run(|| TcpStream::connect_timeout(&vip, AGREED));
-        connected = stream.expect("a namespace").ok();
+    eventually(AGREED, "a connection", || {
+        connected = guest.namespace().connect(vip, AGREED).ok();
         connected.is_some()
-    };
-    interrupt::wait_until(AGREED, connect).expect("no interruption");
-    let mut client = connected.expect("a connection");
-    let (mut server, _) = listener.accept().expect("a connection");
+    });
+    let (mut client, (mut server, _)) = (connected.unwrap(), listener.accept().expect("a client"));
     for stream in [&client, &server] {
         stream.set_read_timeout(Some(CUT)).expect("a timeout");
     }
-    let has_failed = |place: usize| {
-        let status = swarm[place].status();
-        status.is_ok_and(|status| status["cluster"]["gossip"]["failed"] == 1)
-    };
 
     cut_off(&swarm, 1).expect("a cut");
-    assert!(interrupt::wait_until(CUT, || has_failed(0)).expect("no interruption"));
+    await_missed(&swarm);
     client.write_all(b"?").expect("a question");
     server.write_all(b"!").expect("an answer");
     interrupt::pause(Duration::from_secs(3)).expect("no interruption");

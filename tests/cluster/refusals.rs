@@ -1,6 +1,6 @@
 //! Commands that a cluster refuses, with their error messages.
 
-use overlay_tests::{Swarm, swarm::Role};
+use overlay_tests::{Swarm, swarm::Role, words};
 
 fn refused(swarm: &Swarm, place: usize, arguments: &[&str], parts: &[&str]) {
     let error = swarm[place].overlay(arguments).expect_err("a refusal");
@@ -110,15 +110,7 @@ fn networks_that_cannot_be_are_refused() {
     refused(
         &swarm,
         0,
-        &[
-            "network",
-            "create",
-            "--subnet",
-            "10.8.0.0/24",
-            "--gateway",
-            "10.7.0.1",
-            "red",
-        ],
+        &words("network create --subnet 10.8.0.0/24 --gateway 10.7.0.1 red"),
         &["10.7.0.1"],
     );
     refused(&swarm, 0, &["network", "rm", "red"], &["red"]);

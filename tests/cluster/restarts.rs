@@ -48,12 +48,11 @@ fn a_node_that_leaves_is_forgotten() {
 
     let left = swarm[1].overlay(&["swarm", "leave"]).expect("swarm leave");
     assert_eq!(left.trim(), "Node left the swarm.");
-    let down = interrupt::wait_until(AGREED, || {
+    interrupt::eventually(AGREED, "it is listed as down", || {
         swarm[0]
             .overlay(&["node", "ls"])
             .is_ok_and(|listing| listing.contains("Down"))
     });
-    assert!(down.expect("no interruption"), "it is listed as down");
     swarm[0].overlay(&["node", "rm", "b"]).expect("node rm");
     let listing = swarm[0].overlay(&["node", "ls"]).expect("node ls");
     assert_eq!(listing.lines().count(), 2, "{listing}");
@@ -123,11 +122,10 @@ fn a_removed_node_is_shut_out() {
     swarm[0]
         .overlay(&["node", "rm", "--force", "b"])
         .expect("node rm");
-    let alone = interrupt::wait_until(AGREED, || {
+    interrupt::eventually(AGREED, "its gossip is not heard", || {
         let status = swarm[0].status();
         status.is_ok_and(|status| status["cluster"]["gossip"]["alive"] == 0)
     });
-    assert!(alone.expect("no interruption"), "its gossip is not heard");
 }
 
 #[test]

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use overlay_tests::{
-    Container, Swarm, interrupt, link,
+    Container, Swarm, eventually, interrupt, link,
     swarm::{AGREED, Role, text},
+    words,
 };
 use serde_json::Value;
 
@@ -114,14 +115,7 @@ fn the_ingress_network_is_there_and_nobody_s_to_join() {
     let remove = ["network", "rm", "--force", "ingress"];
     swarm[0].overlay(&remove).expect("network rm");
     refused(&swarm, 0, &publish, "no ingress network is present");
-    let again = [
-        "network",
-        "create",
-        "--ingress",
-        "--subnet",
-        "10.7.0.0/24",
-        "mesh",
-    ];
+    let again = words("network create --ingress --subnet 10.7.0.0/24 mesh");
     swarm[0].overlay(&again).expect("another ingress network");
     swarm[0].overlay(&publish).expect("a service");
 }
@@ -273,7 +267,7 @@ fn tasks_go_where_their_service_goes_and_end_with_it() {
     }
     let create = ["service", "create", "--name", "web", "--network", "front"];
     swarm[0].overlay(&create).expect("a service");
-    let known = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "the worker hears of it", || {
         let seen = swarm[1]
             .status()
             .map(|status| status["cluster"]["index"].clone());
@@ -282,7 +276,6 @@ fn tasks_go_where_their_service_goes_and_end_with_it() {
             .map(|status| status["cluster"]["index"].clone());
         seen.ok() == wanted.ok()
     });
-    assert!(known.expect("no interruption"), "the worker hears of it");
 
     let tasks = [
         task(&swarm, 0, "web", "web-1"),
@@ -290,11 +283,10 @@ fn tasks_go_where_their_service_goes_and_end_with_it() {
     ];
     let attached = tasks.iter().map(interfaces);
     assert_eq!(attached.collect::<Vec<_>>(), [1, 1]);
-    let counted = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "two tasks are counted", || {
         let listing = swarm[0].overlay(&["service", "ls"]);
         listing.is_ok_and(|listing| listing.contains("2/2"))
     });
-    assert!(counted.expect("no interruption"), "two tasks are counted");
     let listing = swarm[0]
         .overlay(&["service", "ps", "web"])
         .expect("service ps");
@@ -324,11 +316,10 @@ fn tasks_go_where_their_service_goes_and_end_with_it() {
         await_interfaces(task, 1);
     }
     // The interface goes before its endpoint does.
-    let has_moved = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "it left the network", || {
         let listing = swarm[1].overlay(&["endpoint", "ls"]);
         listing.is_ok_and(|listing| listing.contains("back") && !listing.contains("front"))
     });
-    assert!(has_moved.expect("no interruption"), "it left the network");
     swarm[0]
         .overlay(&["service", "rm", "web"])
         .expect("service rm");
@@ -365,22 +356,14 @@ fn services_outlive_all_managers() {
         "{:#}",
         inspect(&swarm, 1, "web")
     );
-    let made = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "the managers decide again", || {
         let create = ["service", "create", "--name", "next", "--publish", "80"];
         swarm[2].overlay(&create).is_ok()
     });
-    assert!(made.expect("no interruption"), "the managers decide again");
     refused(
         &swarm,
         2,
-        &[
-            "service",
-            "create",
-            "--name",
-            "more",
-            "--publish",
-            "8080:80",
-        ],
+        &words("service create --name more --publish 8080:80"),
         "already in use by service 'web'",
     );
 }

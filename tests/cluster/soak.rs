@@ -7,16 +7,17 @@
 use std::{
     fs,
     io::{Read as _, Write as _},
-    net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket},
     sync::mpsc,
     thread,
     time::{Duration, Instant},
 };
 
-use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use overlay_tests::{
-    Binaries, Container, Counters, Host, Namespace, Service, Session, Swarm, Wiring, interrupt,
-    setting::number, swarm::AGREED, traffic::UdpServer, underlay::Families,
+    Container, Counters, Host, Namespace, Service, Swarm, Wiring, eventually, interrupt,
+    setting::number,
+    swarm::AGREED,
+    traffic::{UdpServer, any, raw},
 };
 
 const BLUE: &str = "blue";
@@ -56,12 +57,7 @@ impl Way {
     }
 
     fn ask(&self) {
-        let any = if self.to.is_ipv4() {
-            "0.0.0.0:0"
-        } else {
-            "[::]:0"
-        };
-        let socket = UdpSocket::bind(any).expect("a socket");
+        let socket = UdpSocket::bind(any(self.to.ip(), 0)).expect("a socket");
         socket
             .set_read_timeout(Some(TIMEOUT))
             .expect("a time limit");
@@ -73,21 +69,9 @@ impl Way {
     /// Makes short connections, and floods the same address with SYNs and datagrams that get no answer. Returns how many
     /// connections that were.
     fn churn(&self, count: u16, first_port: u16) -> u64 {
-        let family = if self.to.is_ipv4() {
-            AddressFamily::Inet
-        } else {
-            AddressFamily::Inet6
-        };
-        let raw = |protocol| {
-            UdpSocket::from(
-                socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol).expect("a socket"),
-            )
-        };
-        let (tcp, udp, to) = (
-            raw(SockProtocol::Tcp),
-            raw(SockProtocol::Udp),
-            (self.to.ip(), 0),
-        );
+        let to = (self.to.ip(), 0);
+        let [tcp, udp] =
+            [6, 17].map(|protocol| raw::open(&self.client, to.0, protocol).expect("a socket"));
         for turn in 0..count {
             drop(self.connect(CLOSE));
             self.ask();
@@ -163,16 +147,7 @@ struct Scene {
 
 impl Scene {
     fn new(configuration: &str) -> Self {
-        let (session, binaries) = (
-            Session::for_test().expect("a session"),
-            Binaries::find().expect("programs"),
-        );
-        let wiring = Wiring {
-            families: Families::Dual,
-            ..Wiring::default()
-        };
-        let swarm = Swarm::configured(session, wiring, &["a", "b"], 1, &binaries, configuration)
-            .expect("a swarm");
+        let swarm = Swarm::with(Wiring::dual(), &["a", "b"], 2, configuration).expect("a swarm");
         swarm.network(BLUE, &["--ipv6"]).expect("a network");
         let ports = [
             (PUBLISHED, PORT, "tcp"),
@@ -192,9 +167,8 @@ impl Scene {
         let service = Service::create(&swarm, "echo", &options).expect("a service");
         let (mut containers, mut servers, (keep, kept)) = (Vec::new(), Vec::new(), mpsc::channel());
         let mut attach = |place: usize, name: &str, option: &str| {
-            let container = Container::new(swarm.session(), name).expect("a container");
-            let attached = container
-                .attach(&swarm[place], BLUE, &[option])
+            let (container, attached) = swarm
+                .guest_with(place, BLUE, name, &[option])
                 .expect("an endpoint");
             let namespace = container.namespace().clone();
             containers.push(container);
@@ -212,8 +186,7 @@ impl Scene {
         let addresses = ["192.0.2.200/24", "2001:db8:77::200/64 nodad"]
             .map(|it| format!("address add {it} dev switch"));
         outside.ip(&addresses).expect("addresses");
-        let node = swarm[0].machine();
-        let node = [node.v4.map(IpAddr::from), node.v6.map(IpAddr::from)];
+        let node = swarm[0].machine().addresses();
         let ways = ["quiet", "busy"].map(|name| {
             let (client, _) = attach(0, name, "--allow-to=echo");
             let way = |client: &Namespace, to| Way {
@@ -225,22 +198,12 @@ impl Scene {
                 .map(|to| way(&client, SocketAddr::new(*to, PORT)));
             let published = node
                 .iter()
-                .flatten()
                 .map(|to| way(outside, SocketAddr::new(*to, PUBLISHED)));
             inside.chain(published).collect::<Vec<Way>>()
         });
         for way in ways.iter().flatten() {
-            let connect = || TcpStream::connect_timeout(&way.to, Duration::from_secs(2)).is_ok();
-            let is_open = || {
-                way.client
-                    .run(|| (0..8).all(|_| connect()))
-                    .expect("a namespace")
-            };
-            assert!(
-                interrupt::wait_until(AGREED, is_open).expect("no interruption"),
-                "{}",
-                way.to
-            );
+            let connects = |_| way.client.connect(way.to, Duration::from_secs(2)).is_ok();
+            eventually(AGREED, way.to, || (0..8).all(connects));
         }
         Self {
             ways,
@@ -361,16 +324,10 @@ fn whoever_fills_the_table_is_refused_and_named() {
     for way in quiet {
         drop(way.client.run(|| way.connect(CLOSE)).expect("a namespace"));
     }
-    let is_named = || {
-        let said = overlay_tests::process::capture(&mut host.cli(&["doctor"]))
-            .expect("a report")
-            .stdout;
+    eventually(AGREED, "doctor names the container", || {
+        let said = host.output(&["doctor"]).expect("a report");
         said.contains("gets no new connections: busy in blue has")
-    };
-    assert!(interrupt::wait_until(AGREED, is_named).expect("no interruption"));
-    assert!(
-        host.overlay(&["status"])
-            .expect("a status")
-            .contains("busy in blue")
-    );
+    });
+    let status = host.overlay(&["status"]).expect("a status");
+    assert!(status.contains("busy in blue"), "{status}");
 }

@@ -9,10 +9,11 @@ use std::{
 
 use nix::sys::signal::Signal;
 use overlay_tests::{
-    Container, Host, Swarm, interrupt,
+    Container, Host, Service, Swarm, interrupt,
     process::{self, Daemon},
     service,
     swarm::AGREED,
+    words,
 };
 
 use crate::maps::{Maps, VipBackends};
@@ -26,17 +27,8 @@ struct Task {
 impl Task {
     fn start(swarm: &Swarm, place: usize, name: &str) -> Self {
         let host = &swarm[place];
-        let options = [
-            "run",
-            "--network",
-            "blue",
-            "--service",
-            "web",
-            "--name",
-            name,
-        ];
-        let mut command = host.cli(&options);
-        command.args(["--", "sleep", "1000"]);
+        let mut command = host.cli(&words("run --network blue --service web --name"));
+        command.args([name, "--", "sleep", "1000"]);
         let log = swarm.session().directory().join(format!("{name}.log"));
         let run = Daemon::start(name, &mut command, &log).expect("a task");
         let mut address = None;
@@ -77,46 +69,18 @@ fn world() -> (Swarm, Vec<Container>, IpAddr, Vec<Maps>) {
     swarm
         .network("blue", &["--subnet", "10.9.0.0/24"])
         .expect("a network");
+    let client = |place| swarm.guest(place, "blue", &format!("client{place}"));
     let clients = (0..3)
-        .map(|place| {
-            swarm
-                .guest(place, "blue", &format!("client{place}"))
-                .expect("a container")
-                .0
-        })
+        .map(|place| client(place).expect("a container").0)
         .collect();
-    swarm[0]
-        .overlay(&[
-            "service",
-            "create",
-            "--name",
-            "web",
-            "--network",
-            "blue",
-            "--drain",
-            "3s",
-        ])
-        .expect("a service");
+    let web = Service::create(&swarm, "web", &["--network=blue", "--drain=3s"]).expect("a service");
+    let vip = web.vip(0, "blue").expect("a virtual IP").ip();
     let maps: Vec<Maps> = swarm
         .hosts()
         .iter()
         .map(|host| Maps::of(host).expect("maps"))
         .collect();
-    let vip = vip(&swarm);
     (swarm, clients, vip, maps)
-}
-
-fn vip(swarm: &Swarm) -> IpAddr {
-    let inspected = swarm[0].overlay_json(&["service", "inspect", "web"]);
-    let inspected = inspected.expect("inspect");
-    let text = inspected[0]["endpoint"]["virtual_ips"][0]["addr"]
-        .as_str()
-        .unwrap_or_else(|| panic!("no VIP in {inspected:#}"));
-    text.split('/')
-        .next()
-        .expect("text")
-        .parse()
-        .expect("an address")
 }
 
 /// Waits until a condition holds on every host; returns how long that took.
@@ -242,17 +206,16 @@ fn a_restarted_agent_forgets_no_task_and_renumbers_none() {
 fn a_detached_task_drains_first() {
     let (swarm, _clients, vip, maps) = world();
     let one = Task::start(&swarm, 0, "one");
-    let served = Container::new(swarm.session(), "two").expect("a container");
-    let eth0 = served
-        .attach(&swarm[1], "blue", &["--service", "web"])
-        .expect("attach");
+    let (served, eth0) = swarm
+        .guest_with(1, "blue", "two", &["--service=web"])
+        .expect("a task");
     let two: IpAddr = eth0.need_v4().expect("an address").into();
     await_all(&maps, vip, AGREED, open_at(&[one.address, two]));
     // A UDP socket may have flows, so the task must drain.
-    let socket = served
+    let _socket = served
         .namespace()
-        .run(|| std::net::UdpSocket::bind("0.0.0.0:53"));
-    let _socket = socket.expect("a namespace").expect("a socket");
+        .udp("0.0.0.0:53", AGREED)
+        .expect("a socket");
 
     let begun = Instant::now();
     std::thread::scope(|scope| {
@@ -284,16 +247,9 @@ fn a_task_that_ends_drains_no_task_of_the_same_name() {
         swarm.network(network, &[]).expect("a network");
         let created = host.overlay(&["service", "create", "--name", service, "--network", network]);
         created.expect("a service");
-        let mut run = host.cli(&[
-            "run",
-            "--service",
-            service,
-            "--name",
-            "web",
-            "--",
-            "sleep",
-            "1000",
-        ]);
+        let mut run = host.cli(&words(&format!(
+            "run --service {service} --name web -- sleep 1000"
+        )));
         let log = swarm.session().directory().join(format!("{service}.log"));
         let run = Daemon::start(service, &mut run, &log).expect("a task");
         let runs = interrupt::wait_until(AGREED, || command_of(&run).is_some());

@@ -1,12 +1,11 @@
 //! The traffic of services, as each node counts it.
 
-use std::{
-    net::{IpAddr, SocketAddr, TcpListener, TcpStream},
-    thread,
-    time::Duration,
-};
+use std::{net::TcpListener, thread, time::Duration};
 
-use overlay_tests::{Container, Host, Swarm, container::Attached, interrupt, swarm::AGREED};
+use overlay_tests::{
+    Container, Host, Service, Swarm, container::Attached, interrupt, swarm::AGREED,
+    traffic::Connection,
+};
 use serde_json::Value;
 
 const PORT: u16 = 80;
@@ -18,30 +17,21 @@ fn service(host: &Host) -> Value {
 }
 
 fn task(swarm: &Swarm, place: usize, name: &str) -> (Container, Attached, TcpListener) {
-    let container = Container::new(swarm.session(), name).expect("a container");
-    let options = ["--service", "web"];
-    let attached = container.attach(&swarm[place], "mine", &options);
-    let listen = || TcpListener::bind(("0.0.0.0", PORT));
-    let listener = container.namespace().run(listen).expect("entered");
-    let listener = listener.expect("a listener");
-    (container, attached.expect("attached"), listener)
+    let (container, attached) = swarm
+        .guest_with(place, "mine", name, &["--service=web"])
+        .expect("a task");
+    let listener = container.namespace().listen(("0.0.0.0", PORT));
+    (container, attached, listener.expect("a listener"))
 }
 
 #[test]
 fn connections_of_a_service_are_counted_by_task() {
     let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
     swarm.network("mine", &[]).expect("a network");
-    let create = ["service", "create", "--name", "web", "--network", "mine"];
-    swarm[0].overlay(&create).expect("a service");
-    let inspected = swarm[0].overlay_json(&["service", "inspect", "web"]);
-    let vip = inspected.expect("inspected")[0]["endpoint"]["virtual_ips"][0]["addr"].clone();
-    let vip = vip.as_str().and_then(|vip| vip.split('/').next());
-    let vip: IpAddr = vip.expect("an address").parse().expect("an address");
+    let web = Service::create(&swarm, "web", &["--network=mine"]).expect("a service");
+    let vip = web.vip(0, "mine").expect("a virtual IP");
     let (client, _) = swarm.guest(0, "mine", "client").expect("a client");
-    let connect = || {
-        let connect = || TcpStream::connect(SocketAddr::new(vip, PORT));
-        client.namespace().run(connect).expect("entered")
-    };
+    let connect = || client.namespace().connect(vip, AGREED);
 
     connect().expect_err("no task takes it");
     assert_eq!(service(&swarm[0])["refused"], 1);
@@ -77,18 +67,11 @@ fn connections_of_a_service_are_counted_by_task() {
 fn connections_of_a_draining_task_have_ended_or_were_cut() {
     let swarm = Swarm::start(&["a"], 1).expect("a swarm");
     swarm.network("mine", &[]).expect("a network");
-    let options = ["--name", "web", "--network", "mine", "--drain", "3s"];
-    let create = [&["service", "create"][..], &options].concat();
-    swarm[0].overlay(&create).expect("a service");
+    Service::create(&swarm, "web", &["--network=mine", "--drain=3s"]).expect("a service");
     let (container, attached, listener) = task(&swarm, 0, "web-1");
     let (client, _) = swarm.guest(0, "mine", "client").expect("a client");
-    let address = attached.need_v4().expect("an address").into();
-    let connect = || {
-        let connect = || TcpStream::connect(SocketAddr::new(address, PORT));
-        let connected = client.namespace().run(connect).expect("entered");
-        let accepted = listener.accept().expect("accepted");
-        (connected.expect("connected"), accepted)
-    };
+    let to = (attached.need_v4().expect("an address"), PORT);
+    let connect = || Connection::open(client.namespace(), to, &listener).expect("connected");
     let (short, _long) = (connect(), connect());
 
     thread::scope(|scope| {

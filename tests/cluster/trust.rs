@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use anyhow::Result;
 use overlay_tests::{
-    Container, Host, Swarm, interrupt,
+    Container, Host, Swarm, eventually, interrupt,
     swarm::{AGREED, Role, await_reply, text},
     traffic::Flood,
 };
@@ -105,14 +105,10 @@ fn a_new_root_reaches_every_node_under_traffic() {
     let new = new.expect("swarm ca --rotate").trim().to_owned();
     assert_ne!(new, old);
     let mut new_token = old_token.clone();
-    let renamed = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "tokens name the new root", || {
         new_token = swarm.token(Role::Worker).expect("a token");
         new_token != old_token
     });
-    assert!(
-        renamed.expect("no interruption"),
-        "tokens name the new root"
-    );
     join(swarm, &old_token, 0, &[]).expect_err("the token of the old root, at once");
     await_root(swarm, &old, &new);
     for (host, before) in swarm.hosts().iter().zip(&before) {
@@ -157,11 +153,10 @@ fn a_node_that_was_away_follows_a_new_root_when_it_returns() {
 
     let new = busy.swarm[0].overlay(&["swarm", "ca", "--rotate"]);
     let new = new.expect("swarm ca --rotate").trim().to_owned();
-    let waits = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "one is away", || {
         let root = busy.swarm[0].overlay_json(&["swarm", "ca"]);
         root.is_ok_and(|root| root["outdated_nodes"] == 1)
     });
-    assert!(waits.expect("no interruption"), "one is away");
     let token = busy.swarm.token(Role::Worker).expect("a token");
     join(&busy.swarm, &token, 0, &[]).expect("joining goes on meanwhile");
     // The old root is still trusted, so no node is locked out.

@@ -104,8 +104,7 @@ fn cluster_of(manager: &Host) -> String {
 }
 
 fn eventually(what: &str, holds: impl FnMut() -> bool) {
-    let held = interrupt::wait_until(AGREED, holds);
-    assert!(held.expect("no interruption"), "{what}");
+    interrupt::eventually(AGREED, what, holds);
 }
 
 impl Scene {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use overlay_tests::{
-    Swarm, interrupt,
+    Swarm, eventually, interrupt,
     swarm::{AGREED, Role, await_reply, text},
     traffic::{Iperf, ping},
 };
@@ -118,10 +118,9 @@ fn a_network_is_on_a_host_from_its_first_container_to_its_last() {
     alpine2.detach(&swarm[1], "test-net").expect("detach");
     await_network(&swarm, 1, "test-net", false);
     alpine1.detach(&swarm[0], "test-net").expect("detach");
-    let gone = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "an unused network goes", || {
         swarm[0].overlay(&["network", "rm", "test-net"]).is_ok()
     });
-    assert!(gone.expect("no interruption"), "an unused network goes");
     await_network(&swarm, 0, "test-net", false);
 }
 
@@ -141,9 +140,8 @@ fn a_moved_name_is_reached_where_it_is_now() {
         moved.expect("attach with an address");
         await_reply(&one, address, AGREED).expect("a reply");
         two.detach(&swarm[place], "blue").expect("detach");
-        let silent = interrupt::wait_until(Duration::from_secs(5), || {
+        eventually(Duration::from_secs(5), "nobody has it any more", || {
             ping(one.namespace(), address, 1).is_ok_and(|count| !count.is_complete())
         });
-        assert!(silent.expect("no interruption"), "nobody has it any more");
     }
 }

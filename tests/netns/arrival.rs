@@ -6,9 +6,9 @@ use std::{
 };
 
 use overlay_tests::{
-    Counters, Namespace, Pair, Session, Underlay, Wiring,
+    Counters, Namespace, Pair, Underlay, Wiring,
     cluster::{self, RED},
-    interrupt,
+    eventually,
     static_config::Encap,
     traffic::{Cleartext, Exchange, Form, Ping},
     underlay::Families,
@@ -52,7 +52,7 @@ fn second_wire(first: &Namespace, second: &Namespace) {
     }
     for address in ["198.51.100.2", "2001:db8:78::2"] {
         let is_up = || answers(Ping::new(first, address.parse().expect("an address"))).is_ok();
-        assert!(interrupt::wait_until(TIMEOUT, is_up).expect("not interrupted"));
+        eventually(TIMEOUT, "is up", is_up);
     }
 }
 
@@ -97,9 +97,8 @@ fn at_another_device_the_hosts_rules_decide_about_a_nodes_address() {
 
 #[test]
 fn on_the_underlay_a_stranger_with_a_nodes_address_can_send_into_a_plain_network() {
-    let session = Session::for_test().expect("a session");
     let names = ["a", "b", "stranger"];
-    let underlay = Underlay::build(&session, "u", &names, Wiring::default()).expect("an underlay");
+    let (session, underlay) = Underlay::for_test(&names, Wiring::default()).expect("an underlay");
     let config = cluster::config(&underlay.machines()[..2]);
     let pair = Pair::on(session, underlay, &config).expect("a pair");
     let inbox = Inbox::of(pair.one.namespace());
@@ -146,8 +145,7 @@ fn a_narrow_path_is_learned_from_a_report_that_arrives_at_another_device() {
         families: Families::V6,
         ..Wiring::default()
     };
-    let session = Session::for_test().expect("a session");
-    let underlay = Underlay::build(&session, "u", &["a", "b"], wiring).expect("an underlay");
+    let (session, underlay) = Underlay::for_test(&["a", "b"], wiring).expect("an underlay");
     let router = underlay.switch().expect("a switch").clone();
     let config = cluster::config(underlay.machines());
     let pair = Pair::on(session, underlay, &config).expect("a pair");
@@ -169,11 +167,11 @@ fn a_narrow_path_is_learned_from_a_report_that_arrives_at_another_device() {
         .expect("a route");
     settle(&pair);
 
-    let exchange = Exchange {
-        client: pair.one.namespace(),
-        server: pair.two.namespace(),
-        address: addresses(&pair.two)[0],
-    };
+    let exchange = Exchange::new(
+        pair.one.namespace(),
+        pair.two.namespace(),
+        addresses(&pair.two)[0],
+    );
     let [counted] = Counters::during([&pair.a], || exchange.tcp(&[1_000_000])).expect("a talk");
 
     assert!(counted.walk("mtu-told") > 0, "{counted:?}");

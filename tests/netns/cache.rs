@@ -4,7 +4,7 @@ use overlay_kernel::netlink::Socket;
 use overlay_tests::{
     Container, Counters, Namespace, Pair, Wiring,
     cluster::{BLUE, Guest},
-    interrupt, link,
+    eventually, link,
     static_config::Encap,
     swarm::AGREED,
     traffic::Exchange,
@@ -65,7 +65,7 @@ fn a_busy_flow_learns_a_smaller_mtu() {
     }
 
     let is_told = || Counters::of(&pair.a).expect("counters").walk("mtu-told") >= 2;
-    assert!(interrupt::wait_until(AGREED, is_told).expect("not interrupted"));
+    eventually(AGREED, "is told", is_told);
     torrents[0].expect_flowing("a smaller MTU");
     torrents[1].expect_flowing("a smaller MTU");
 }
@@ -142,11 +142,7 @@ fn new_containers_build_aggregates_as_large_as_the_underlay_takes() {
     ];
     for (server, address) in servers {
         let client = big.namespace();
-        let exchange = Exchange {
-            client,
-            server,
-            address,
-        };
+        let exchange = Exchange::new(client, server, address);
         let counted = Counters::during([&pair.a, &pair.b], || exchange.tcp(&[8 << 20, 8 << 20]));
         for counters in counted.expect("echoed") {
             assert_eq!(counters.losses(), [], "to {address}");

@@ -4,9 +4,9 @@
 use std::{fs, time::Duration};
 
 use overlay_tests::{
-    Host, Pair, Session, StaticConfig, Underlay, Wiring,
+    Host, Pair, StaticConfig, Underlay, Wiring,
     cluster::{self, BLUE, BLUE_NOBODY},
-    interrupt, link,
+    eventually, link,
     static_config::{Attach, Encap, Node},
 };
 use serde_json::Value;
@@ -35,9 +35,8 @@ const FREE_BYTE: [(&str, usize); 8] = [
 
 /// Two hosts with an entry in every table: the node `k` has a single address.
 fn pair(change: impl FnOnce(StaticConfig) -> StaticConfig) -> Pair {
-    let session = Session::for_test().expect("a session");
-    let underlay =
-        Underlay::build(&session, "u", &["a", "b"], Wiring::direct()).expect("an underlay");
+    let (session, underlay) =
+        Underlay::for_test(&["a", "b"], Wiring::direct()).expect("an underlay");
     let mut nodes = cluster::nodes(underlay.machines());
     let k = Node::new("k", [192, 0, 2, 77].into());
     nodes.push(k.endpoint(BLUE, BLUE_NOBODY.into(), None));
@@ -75,7 +74,7 @@ fn repaired_total(host: &Host) -> u64 {
 /// Waits for repairs that no audit has asked for, and checks that they are complete.
 fn await_repairs(host: &Host, total: u64) {
     let is_repaired = || repaired_total(host) >= total;
-    assert!(interrupt::wait_until(TIMEOUT, is_repaired).expect("not interrupted"));
+    eventually(TIMEOUT, "is repaired", is_repaired);
     assert_eq!(audit(host), []);
     assert_eq!(repaired_total(host), total);
 }
@@ -184,7 +183,7 @@ fn a_link_whose_pin_was_removed_is_attached_and_pinned_again(pair: &Pair) {
         fs::remove_file(&links[0]).expect("a pin");
         // The kernel detaches it in the background.
         let is_detached = || Traces::of(&pair.a).expect("traces").programs != before.programs;
-        assert!(interrupt::wait_until(TIMEOUT, is_detached).expect("not interrupted"));
+        eventually(TIMEOUT, "is detached", is_detached);
 
         let repaired = audit(&pair.a);
 
@@ -292,7 +291,7 @@ fn the_timer_repairs_what_nobody_asked_about() {
 
     // An audit that runs during the damage leaves a part of it to the next.
     let is_repaired = || repaired_total(&pair.a) >= 4 && pair.check_reach().is_ok();
-    assert!(interrupt::wait_until(TIMEOUT, is_repaired).expect("not interrupted"));
+    eventually(TIMEOUT, "is repaired", is_repaired);
     let status = pair.a.status().expect("a status");
     assert!(status["audit"]["runs"].as_u64() >= Some(1), "{status}");
 }

@@ -40,11 +40,7 @@ fn follows_the_configuration(attach: Attach) {
         assert_eq!(status(&pair.a), is_on, "{mode}");
         pair.check_reach().expect("it reaches");
         for address in pair.targets() {
-            let exchange = Exchange {
-                client: pair.one.namespace(),
-                server: pair.two.namespace(),
-                address,
-            };
+            let exchange = Exchange::new(pair.one.namespace(), pair.two.namespace(), address);
             exchange.tcp(&[1, 300_000]).expect("TCP");
         }
     }

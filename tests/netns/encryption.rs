@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use overlay_tests::{
-    Counters, Namespace, Pair, Session, StaticConfig, Underlay, Wiring,
+    Counters, Namespace, Pair, StaticConfig, Underlay, Wiring,
     cluster::{self, BLUE, RED},
     setting::number,
     static_config::Network,
@@ -37,9 +37,8 @@ fn networks() -> Vec<Network> {
 
 /// Hosts `a` and `b`, and a machine `m` outside the cluster; the addresses of both containers in `RED`.
 fn scene() -> (Pair, [IpAddr; 2]) {
-    let session = Session::for_test().expect("a session");
     let wiring = Wiring::default();
-    let underlay = Underlay::build(&session, "u", &["a", "b", "m"], wiring).expect("an underlay");
+    let (session, underlay) = Underlay::for_test(&["a", "b", "m"], wiring).expect("an underlay");
     let nodes = cluster::nodes(&underlay.machines()[..2]);
     let config = StaticConfig::new(nodes, networks()).audit_interval("1h");
     let pair = Pair::on(session, underlay, &config.external_keys()).expect("a pair");

@@ -1,14 +1,13 @@
 //! The static cluster in `examples/`.
 
-use overlay_tests::{Binaries, Container, Host, Session, Underlay, Wiring, traffic::ping};
+use overlay_tests::{Binaries, Container, Host, Underlay, Wiring, traffic::ping};
 
 const FILE: &str = include_str!("../../examples/static-cluster.yaml");
 
 #[test]
 fn the_example_of_a_static_cluster_connects_its_hosts() {
-    let session = Session::for_test().expect("a session");
-    let underlay =
-        Underlay::build(&session, "u", &["a", "b"], Wiring::direct()).expect("an underlay");
+    let (session, underlay) =
+        Underlay::for_test(&["a", "b"], Wiring::direct()).expect("an underlay");
     let binaries = Binaries::find().expect("programs");
     let [a, b] = [0, 1].map(|place| {
         // The hosts of a test share a host name, so this adds `node`.

@@ -1,4 +1,4 @@
-//! Fragmented packets: those that a container fragments, and those whose outer packet is fragmented.
+//! Fragmented packets: those that a container fragments, and those whose outer packet is fragmented. `walks` runs these checks.
 
 use overlay_tests::{
     Counters, Pair,
@@ -8,109 +8,46 @@ use overlay_tests::{
     underlay::Families,
 };
 
-use crate::scene::{
-    addresses, answers, expect_exactly, expect_only, neighbour, pair, set_mtu, wire,
-};
+use crate::scene::{addresses, answers, expect_exactly, expect_only, set_mtu, walks_of};
 
 /// Payloads of three packets and of more than forty.
 const LARGE: [usize; 2] = [4000, 60_000];
 
-#[test]
-fn large_datagrams_arrive_whole_on_one_host() {
-    let pair = pair(wire(Families::V4), Encap::Native);
-    let near = neighbour(&pair);
+pub(crate) fn large_datagrams_cross_whole(pair: &Pair, walks: [&str; 2]) {
+    let counted = Counters::during([&pair.a, &pair.b], || large_datagrams(&pair.one, &pair.two));
 
-    let [counted] = Counters::during([&pair.a], || {
-        large_datagrams(&pair.one, &near);
-        Ok(())
-    })
-    .expect("counters");
-
-    expect_only(&counted, &["local"]);
-}
-
-#[test]
-fn large_datagrams_arrive_whole_on_an_ipv4_underlay() {
-    cross_whole(
-        Families::V4,
-        Encap::Native,
-        &["decapsulated", "encapsulated"],
-    );
-}
-
-#[test]
-fn large_datagrams_arrive_whole_on_an_ipv6_underlay() {
-    cross_whole(
-        Families::V6,
-        Encap::Native,
-        &["decapsulated", "encapsulated"],
-    );
-}
-
-#[test]
-fn large_datagrams_arrive_whole_in_device_mode() {
-    cross_whole(Families::V4, Encap::Device, &["device", "tunnelled"]);
-    cross_whole(Families::V6, Encap::Device, &["device", "tunnelled"]);
-}
-
-fn cross_whole(families: Families, encap: Encap, walks: &[&str]) {
-    let pair = pair(wire(families), encap);
-
-    let counted = Counters::during([&pair.a, &pair.b], || {
-        large_datagrams(&pair.one, &pair.two);
-        Ok(())
-    })
-    .expect("counters");
-
-    for host in &counted {
-        expect_only(host, walks);
+    for host in &counted.expect("datagrams") {
+        expect_only(host, &walks);
     }
 }
 
-fn large_datagrams(from: &Guest, to: &Guest) {
-    for address in addresses(to) {
-        let exchange = Exchange {
-            client: from.namespace(),
-            server: to.namespace(),
-            address,
-        };
-        exchange.udp(&LARGE).expect("datagrams");
-        let ping = Ping {
+pub(crate) fn large_datagrams(from: &Guest, to: &Guest) -> anyhow::Result<()> {
+    addresses(to).into_iter().try_for_each(|address| {
+        Exchange::new(from.namespace(), to.namespace(), address).udp(&LARGE)?;
+        let ping = Ping::new(from.namespace(), address);
+        answers(Ping {
             payload: 60_000,
-            ..Ping::new(from.namespace(), address)
-        };
-        answers(ping).expect("answers");
-    }
+            ..ping
+        })
+        .map(drop)
+    })
 }
 
-#[test]
-fn what_may_be_fragmented_is_left_to_the_kernel() {
-    let pair = pair(wire(Families::V4), Encap::Native);
+pub(crate) fn what_may_be_fragmented_arrives(pair: &Pair, families: Families, encap: Encap) {
+    const PAYLOAD: u32 = 2500 - 28;
+    let by_kernel: &[_] = match (families, encap) {
+        (Families::V6, Encap::Device) => return is_fragmented_inside(pair, encap, PAYLOAD),
+        (Families::V6, _) => return is_fragmented_inside(pair, encap, 60_000),
+        (_, Encap::Device) => &[("fallback", 3), ("tunnelled", 3)],
+        _ => &[("fallback", 3), ("left-to-kernel", 3), ("tunnelled", 3)],
+    };
+    let ping = oversized_ping(pair, PAYLOAD);
 
-    let counted = oversized(&pair);
+    let counted = Counters::during([&pair.a, &pair.b], || answers(ping).map(drop));
 
-    for host in &counted {
-        let expected = [("fallback", 3), ("left-to-kernel", 3), ("tunnelled", 3)];
-        expect_exactly(host, &expected);
+    for host in &counted.expect("answers") {
+        expect_exactly(host, by_kernel);
     }
-}
-
-#[test]
-fn what_may_be_fragmented_arrives_in_device_mode() {
-    let pair = pair(wire(Families::V4), Encap::Device);
-
-    let counted = oversized(&pair);
-
-    for host in &counted {
-        expect_exactly(host, &[("fallback", 3), ("tunnelled", 3)]);
-    }
-}
-
-/// Three packets of 2500 bytes each way.
-fn oversized(pair: &Pair) -> [Counters; 2] {
-    let ping = oversized_ping(pair, 2500 - 28);
-    let action = || answers(ping).map(drop);
-    Counters::during([&pair.a, &pair.b], action).expect("answers")
 }
 
 /// Requests with too large a payload from a container that assumes an MTU of 3000 bytes. Any hop may fragment them.
@@ -125,10 +62,8 @@ fn oversized_ping(pair: &Pair, payload: u32) -> Ping<'_> {
     }
 }
 
-#[test]
-fn fragments_of_fragments_are_put_together_again() {
-    let pair = pair(wire(Families::V4), Encap::Native);
-    let ping = oversized_ping(&pair, 60_000);
+pub(crate) fn fragments_of_fragments_are_put_together_again(pair: &Pair) {
+    let ping = oversized_ping(pair, 60_000);
 
     let action = || answers(ping).map(drop);
     let counted = Counters::during([&pair.a, &pair.b], action).expect("answers");
@@ -143,15 +78,8 @@ fn fragments_of_fragments_are_put_together_again() {
 }
 
 /// The kernel does not fragment outer IPv6 packets, so containers must fragment themselves.
-#[test]
-fn what_may_be_fragmented_is_fragmented_inside_on_an_ipv6_underlay() {
-    inside(Encap::Native, 60_000, &["decapsulated", "encapsulated"]);
-    inside(Encap::Device, 2500 - 28, &["device", "tunnelled"]);
-}
-
-fn inside(encap: Encap, payload: u32, walks: &[&str]) {
-    let pair = pair(wire(Families::V6), encap);
-    let ping = oversized_ping(&pair, payload);
+fn is_fragmented_inside(pair: &Pair, encap: Encap, payload: u32) {
+    let ping = oversized_ping(pair, payload);
 
     let learning = Counters::during([&pair.a, &pair.b], || ping.run().map(drop));
     let action = || answers(ping).map(drop);
@@ -162,6 +90,6 @@ fn inside(encap: Encap, payload: u32, walks: &[&str]) {
         assert_eq!(host.walk("fallback"), 0, "{host:?}");
     }
     for host in knowing {
-        expect_only(&host, walks);
+        expect_only(&host, &walks_of(encap));
     }
 }

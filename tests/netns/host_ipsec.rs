@@ -1,11 +1,10 @@
 //! Hosts with xfrm policies of their own. There are no states, so the kernel sends and accepts nothing that a policy
 //! wants to be protected; `tests/vm` has the same with ESP.
 
-use std::{net::UdpSocket, time::Duration};
+use std::time::Duration;
 
 use overlay_tests::{
-    Counters, Host, Pair, interrupt, process, static_config::Encap, traffic::Ping,
-    underlay::Families,
+    Counters, Host, Pair, interrupt, static_config::Encap, traffic::Ping, underlay::Families,
 };
 use serde_json::Value;
 
@@ -17,9 +16,8 @@ const STEP: &str = "host's IPsec";
 
 /// The output of a command that may fail.
 fn json(host: &Host, arguments: &[&str]) -> Value {
-    let mut command = host.cli(&[&["--format", "json"], arguments].concat());
-    let finished = process::capture(&mut command).expect("it runs");
-    serde_json::from_str(&finished.stdout).expect("JSON")
+    let printed = host.output(&[&["--format", "json"], arguments].concat());
+    serde_json::from_str(&printed.expect("it runs")).expect("JSON")
 }
 
 /// The verdict of `explain` on host `a` about the host's policies, for a packet to `two` and for one from it.
@@ -50,11 +48,11 @@ fn passing(pair: &Pair) -> [bool; 2] {
     let ways = [(&pair.one, &pair.two), (&pair.two, &pair.one)];
     ways.map(|(from, to)| {
         let inbox = Inbox::of(to.namespace());
-        let send = || UdpSocket::bind("0.0.0.0:0")?.send_to(b"?", (to.v4(), Inbox::PORT));
-        from.namespace()
-            .run(send)
-            .expect("the namespace")
-            .expect("sent");
+        let socket = from
+            .namespace()
+            .udp("0.0.0.0:0", TIMEOUT)
+            .expect("a socket");
+        socket.send_to(b"?", (to.v4(), Inbox::PORT)).expect("sent");
         inbox.count() == 1
     })
 }

@@ -19,9 +19,8 @@ impl Idle {
 
     /// A host with a changed configuration.
     pub(crate) fn with(change: impl FnOnce(StaticConfig) -> StaticConfig) -> Self {
-        let session = Session::for_test().expect("a session");
-        let underlay =
-            Underlay::build(&session, "u", &["a", "b"], Wiring::direct()).expect("an underlay");
+        let (session, underlay) =
+            Underlay::for_test(&["a", "b"], Wiring::direct()).expect("an underlay");
         let config = change(cluster::config(underlay.machines()));
         let binaries = Binaries::find().expect("binaries");
         let machine = &underlay.machines()[0];

@@ -6,15 +6,14 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use overlay_tests::{
-    Binaries, Container, Counters, Host, KernelHost, Namespace, Session, StaticConfig, Underlay,
-    Wiring,
+    Container, Counters, Host, KernelHost, Namespace, Session, StaticConfig, Underlay, Wiring,
     cluster::{self, Guest},
     kernel_vxlan::KernelNetwork,
     link,
     static_config::{Network, Node},
-    traffic::Ping,
+    traffic::{Ping, any},
 };
 
 use crate::scene::exchange_messages;
@@ -58,15 +57,11 @@ impl Member {
 
 impl TwinNetworks {
     fn new() -> Self {
-        let session = Session::for_test().expect("a session");
-        let underlay =
-            Underlay::build(&session, "u", &["a", "b"], Wiring::direct()).expect("an underlay");
+        let (session, underlay) =
+            Underlay::for_test(&["a", "b"], Wiring::direct()).expect("an underlay");
         let config = config(&underlay);
-        let binaries = Binaries::find().expect("binaries");
-        let hosts = underlay.machines().iter();
-        let hosts = hosts.map(|machine| Host::start(&session, "host", machine, &config, &binaries));
-        let mut hosts = hosts.map(|host| host.expect("a host"));
-        let (a, b) = (hosts.next().expect("a"), hosts.next().expect("b"));
+        let start = |place: usize| Host::for_test(&session, &underlay.machines()[place], &config);
+        let [a, b] = [0, 1].map(|place| start(place).expect("a host"));
         let containers = NETWORKS
             .map(|network| [&a, &b].map(|host| Member::new(&session, host, network)))
             .into();
@@ -128,11 +123,21 @@ fn a_datagram_reaches_its_own_network_only(twins: &TwinNetworks) {
         let servers: Vec<UdpSocket> = twins
             .containers
             .iter()
-            .map(|[_, far]| listen(far.namespace(), address).expect("a server"))
+            .map(|[_, far]| {
+                far.namespace()
+                    .udp((address, PORT), QUIET_PERIOD)
+                    .expect("a server")
+            })
             .collect();
 
         for (network, [near, _]) in NETWORKS.iter().zip(&twins.containers) {
-            tell(near.namespace(), address, network.as_bytes()).expect("a datagram");
+            let socket = near
+                .namespace()
+                .udp(any(address, 0), QUIET_PERIOD)
+                .expect("a socket");
+            socket
+                .send_to(network.as_bytes(), (address, PORT))
+                .expect("sent");
         }
 
         for (network, server) in NETWORKS.iter().zip(&servers) {
@@ -145,23 +150,6 @@ fn a_datagram_reaches_its_own_network_only(twins: &TwinNetworks) {
 }
 
 const PORT: u16 = 7000;
-
-fn listen(namespace: &Namespace, address: IpAddr) -> Result<UdpSocket> {
-    let socket = namespace.run(|| UdpSocket::bind((address, PORT)))??;
-    socket.set_read_timeout(Some(QUIET_PERIOD))?;
-    Ok(socket)
-}
-
-fn tell(namespace: &Namespace, to: IpAddr, what: &[u8]) -> Result<()> {
-    let any: IpAddr = if to.is_ipv4() {
-        [0; 4].into()
-    } else {
-        [0; 16].into()
-    };
-    let socket = namespace.run(|| UdpSocket::bind((any, 0)))??;
-    socket.send_to(what, (to, PORT)).context("sending")?;
-    Ok(())
-}
 
 /// Receives until nothing comes for a while.
 fn receive_all(socket: &UdpSocket) -> Result<Vec<Vec<u8>>> {
@@ -220,15 +208,13 @@ fn losses(counted: &Counters) -> u64 {
 
 #[test]
 fn a_host_that_is_no_node_reaches_nobody() {
-    let session = Session::for_test().expect("a session");
-    let underlay =
-        Underlay::build(&session, "u", &["a", "stranger"], Wiring::direct()).expect("an underlay");
+    let (session, underlay) =
+        Underlay::for_test(&["a", "stranger"], Wiring::direct()).expect("an underlay");
     let [a, stranger] = underlay.machines() else {
         panic!("two machines")
     };
     let config = cluster::config(std::slice::from_ref(a));
-    let binaries = Binaries::find().expect("binaries");
-    let host = Host::start(&session, "host", a, &config, &binaries).expect("a host");
+    let host = Host::for_test(&session, a, &config).expect("a host");
     let guest = Guest::new(&session, &host, "one").expect("a container");
     let network = KernelNetwork {
         vni: 4096,

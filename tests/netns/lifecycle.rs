@@ -4,9 +4,9 @@ use std::{fs, net::Ipv4Addr, thread, time::Duration};
 
 use anyhow::{Result, ensure};
 use overlay_tests::{
-    Binaries, Container, Host, Machine, Namespace, Session, StaticConfig, Underlay, Wiring,
+    Container, Host, Machine, Namespace, StaticConfig, Underlay, Wiring,
     cluster::{self, BLUE, Guest, Pair, Single},
-    interrupt, link,
+    eventually, link,
     static_config::{Limits, Network, Node},
     traffic::{Flood, Iperf},
 };
@@ -31,21 +31,16 @@ const SETTLED: Duration = Duration::from_secs(2);
 /// The kernel removes a namespace in the background.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// An action on both agents, one after the other.
-type Restart = fn(&mut Pair) -> Result<()>;
+/// What happens to both agents, one after the other.
+const RESTARTS: [fn(&mut Pair) -> Result<()>; 3] = [
+    |pair| end_and_start(pair, Host::kill_agent),
+    |pair| end_and_start(pair, Host::stop_agent),
+    start_with_another_configuration,
+];
 
-fn kill_and_start(pair: &mut Pair) -> Result<()> {
+fn end_and_start(pair: &mut Pair, end: fn(&mut Host) -> Result<()>) -> Result<()> {
     for host in [&mut pair.a, &mut pair.b] {
-        host.kill_agent()?;
-        thread::sleep(PAUSE);
-        host.start_agent()?;
-    }
-    Ok(())
-}
-
-fn stop_and_start(pair: &mut Pair) -> Result<()> {
-    for host in [&mut pair.a, &mut pair.b] {
-        host.stop_agent()?;
+        end(host)?;
         thread::sleep(PAUSE);
         host.start_agent()?;
     }
@@ -80,91 +75,50 @@ fn another_configuration(machines: &[Machine]) -> StaticConfig {
     })
 }
 
-fn loses_no_ping(restart: Restart) {
+#[test]
+fn no_ping_and_no_endpoint_is_lost_when_agents_restart() {
     let mut pair = Pair::start().expect("a pair");
     let local = Guest::new(pair.session(), &pair.a, "local").expect("a neighbour of one");
-    let [v4, v6] = pair.targets();
-    let floods = [v4, v6, local.v4().into()]
-        .map(|target| Flood::start(pair.one.namespace(), target, FLOOD_INTERVAL).expect("a flood"));
-    thread::sleep(PAUSE);
+    let ([v4, v6], before) = (pair.targets(), endpoints(&pair.a));
+    assert_eq!(names(&before).len(), 2, "{before}");
+    for (number, restart) in RESTARTS.iter().enumerate() {
+        let floods = [v4, v6, local.v4().into()].map(|to| flood(pair.one.namespace(), to));
+        thread::sleep(PAUSE);
 
-    restart(&mut pair).expect("it happens");
+        restart(&mut pair).expect("it happens");
 
-    thread::sleep(PAUSE);
-    let counts = floods.map(|flood| flood.stop().expect("counts"));
-    assert!(counts.iter().all(|count| count.is_complete()), "{counts:?}");
-    assert!(counts.iter().all(|count| count.sent > 400), "{counts:?}");
+        thread::sleep(PAUSE);
+        let counts = floods.map(|flood| flood.stop().expect("counts"));
+        let is_whole = counts
+            .iter()
+            .all(|count| count.is_complete() && count.sent > 400);
+        assert!(is_whole, "restart {number}: {counts:?}");
+        assert_eq!(endpoints(&pair.a), before, "restart {number}");
+    }
 }
 
-fn keeps_a_stream(restart: Restart) {
+#[test]
+fn a_stream_goes_on_when_agents_restart() {
     let mut pair = Pair::start().expect("a pair");
-    let iperf = Iperf {
-        client: pair.one.namespace(),
-        server: pair.two.namespace(),
-        address: pair.two.v4().into(),
-        seconds: STREAM,
-        directory: pair.session().directory(),
-    };
-    let stream = iperf.stream().expect("a stream");
-    thread::sleep(2 * PAUSE);
+    for (number, restart) in RESTARTS.iter().enumerate() {
+        let iperf = Iperf {
+            client: pair.one.namespace(),
+            server: pair.two.namespace(),
+            address: pair.two.v4().into(),
+            seconds: STREAM,
+            directory: pair.session().directory(),
+        };
+        let stream = iperf.stream().expect("a stream");
+        thread::sleep(2 * PAUSE);
 
-    restart(&mut pair).expect("it happens");
+        restart(&mut pair).expect("it happens");
 
-    thread::sleep(SETTLED);
-    let tenths = stream.stop().expect("an unbroken stream");
-    let longest = tenths
-        .split(|bytes| *bytes > 0.0)
-        .map(<[f64]>::len)
-        .max()
-        .unwrap_or_default();
-    assert!(tenths.len() > 2 * MAX_PAUSE, "{tenths:?}");
-    assert!(longest < MAX_PAUSE, "silent too long: {tenths:?}");
-}
-
-#[test]
-fn no_ping_is_lost_when_agents_are_killed_and_started() {
-    loses_no_ping(kill_and_start);
-}
-
-#[test]
-fn no_ping_is_lost_when_agents_are_stopped_and_started() {
-    loses_no_ping(stop_and_start);
-}
-
-#[test]
-fn no_ping_is_lost_when_agents_start_with_another_configuration() {
-    loses_no_ping(start_with_another_configuration);
-}
-
-#[test]
-fn a_stream_goes_on_when_agents_are_killed_and_started() {
-    keeps_a_stream(kill_and_start);
-}
-
-#[test]
-fn a_stream_goes_on_when_agents_are_stopped_and_started() {
-    keeps_a_stream(stop_and_start);
-}
-
-#[test]
-fn a_stream_goes_on_when_agents_start_with_another_configuration() {
-    keeps_a_stream(start_with_another_configuration);
-}
-
-#[test]
-fn endpoints_and_traffic_are_the_same_after_restarts() {
-    let mut pair = Pair::start().expect("a pair");
-    let before = endpoints(&pair.a);
-
-    kill_and_start(&mut pair).expect("new agents");
-    let killed = endpoints(&pair.a);
-    stop_and_start(&mut pair).expect("new agents");
-    let stopped = endpoints(&pair.a);
-
-    assert_eq!(before.as_array().map(Vec::len), Some(1), "{before}");
-    assert_eq!(before, killed);
-    assert_eq!(before, stopped);
-    pair.check_reach().expect("it reaches");
+        thread::sleep(SETTLED);
+        let tenths = stream.stop().expect("an unbroken stream");
+        let longest = tenths.split(|bytes| *bytes > 0.0).map(<[f64]>::len).max();
+        assert!(tenths.len() > 2 * MAX_PAUSE, "{tenths:?}");
+        assert!(longest < Some(MAX_PAUSE), "restart {number}: {tenths:?}");
+    }
 }
 
 #[test]
@@ -176,18 +130,13 @@ fn a_container_deleted_while_the_agent_was_down_is_gone_after_its_start() {
 
     drop(doomed);
     let is_away = || host_ends(&pair.a) == 1;
-    assert!(interrupt::wait_until(TIMEOUT, is_away).expect("not interrupted"));
+    eventually(TIMEOUT, "is away", is_away);
     pair.a.start_agent().expect("started");
 
     let left = endpoints(&pair.a);
     assert_eq!(names(&left), ["one"]);
-    assert_eq!(
-        Pinned::of(&pair.a)
-            .entries("INTERFACE")
-            .expect("entries")
-            .len(),
-        1
-    );
+    let interfaces = Pinned::of(&pair.a).entries("INTERFACE");
+    assert_eq!(interfaces.expect("entries").len(), 1);
     let next = Guest::new(pair.session(), &pair.a, "next").expect("a container");
     assert_ne!(next.v4(), address, "its address rests");
     let heir = Container::new(pair.session(), "heir").expect("a container");
@@ -204,39 +153,20 @@ fn a_container_deleted_under_a_running_agent_is_forgotten() {
     drop(doomed);
 
     let is_forgotten = || names(&endpoints(&single.a)) == ["one"];
-    assert!(interrupt::wait_until(TIMEOUT, is_forgotten).expect("not interrupted"));
-    assert_eq!(
-        Pinned::of(&single.a)
-            .entries("INTERFACE")
-            .expect("entries")
-            .len(),
-        1
-    );
-    assert_eq!(
-        Pinned::of(&single.a)
-            .links("from_container")
-            .expect("links")
-            .len(),
-        1
-    );
+    eventually(TIMEOUT, "is forgotten", is_forgotten);
+    let pinned = Pinned::of(&single.a);
+    assert_eq!(pinned.entries("INTERFACE").expect("entries").len(), 1);
+    assert_eq!(pinned.links("from_container").expect("links").len(), 1);
 }
 
 #[test]
 fn an_agent_that_is_uninstalled_takes_nothing_from_those_of_other_namespaces() {
-    let session = Session::for_test().expect("a session");
     let names = ["a", "b", "c"];
-    let underlay = Underlay::build(&session, "u", &names, Wiring::default()).expect("hosts");
+    let (session, underlay) = Underlay::for_test(&names, Wiring::default()).expect("hosts");
     let config = cluster::config(underlay.machines());
     let pair = Pair::on(session, underlay, &config).expect("a pair");
-    let binaries = Binaries::find().expect("binaries");
-    let mut c = Host::start(
-        pair.session(),
-        "host",
-        &pair.machines()[2],
-        &config,
-        &binaries,
-    )
-    .expect("a third agent");
+    let mut c =
+        Host::for_test(pair.session(), &pair.machines()[2], &config).expect("a third agent");
     let third = Guest::new(pair.session(), &c, "three").expect("a container");
     let floods = pair
         .targets()

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_tests::{Pair, Single, cluster::Guest, interrupt, link, names, namespace};
+use overlay_tests::{Pair, Single, cluster::Guest, eventually, link, names, namespace};
 
 const UPSTREAM: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 5300);
 
@@ -68,22 +68,18 @@ fn names_resolve_in_a_container_that_uses_the_agents_port_itself() {
 #[test]
 fn the_agents_sockets_neither_outlive_an_endpoint_nor_keep_a_namespace() {
     let pair = Pair::start().expect("a pair");
-    let eventually = |what: &str, condition: &dyn Fn() -> bool| {
-        let is_true = interrupt::wait_until(TIMEOUT, condition).expect("no interruption");
-        assert!(is_true, "{what}");
-    };
     for (guest, name) in [(&pair.one, "one"), (&pair.two, "two")] {
         assert!(!has_sockets(guest));
         names::query(guest.namespace(), name, false).expect("a reply");
-        eventually("sockets after a query", &|| has_sockets(guest));
+        eventually(TIMEOUT, "sockets after a query", || has_sockets(guest));
     }
     let host_end = pair.b.host_end().expect("a host end");
 
     pair.a.overlay(&["detach", "one"]).expect("detached");
     namespace::remove(pair.two.namespace().name()).expect("removed");
 
-    eventually("no sockets", &|| !has_sockets(&pair.one));
-    eventually("no host end", &|| {
+    eventually(TIMEOUT, "no sockets", || !has_sockets(&pair.one));
+    eventually(TIMEOUT, "no host end", || {
         link::find(pair.b.namespace(), &host_end).is_err()
     });
 }

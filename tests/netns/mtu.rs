@@ -4,54 +4,39 @@ use std::net::IpAddr;
 
 use anyhow::Result;
 use overlay_tests::{
-    Counters, Namespace, Pair, Session, Underlay, Wiring, cluster,
+    Counters, Namespace, Pair, Underlay, Wiring, cluster,
     static_config::Encap,
     traffic::{Capture, Exchange, Fragmentation, Ping, Pinged},
     underlay::{DEVICE, Families, Offloads},
 };
 
-use crate::scene::{addresses, expect_exactly, pair, set_mtu, wire};
+use crate::scene::{addresses, expect_exactly, pair, set_mtu, walks_of, wire};
 
 /// An Ethernet header, bytes.
 const ETHERNET: u32 = 14;
 
 #[test]
-fn an_ipv4_underlay_leaves_1450_bytes() {
-    fits_exactly(wire(Families::V4), 1450);
-}
-
-#[test]
-fn an_ipv6_underlay_leaves_1430_bytes() {
-    fits_exactly(wire(Families::V6), 1430);
-}
-
-#[test]
-fn a_narrow_underlay_leaves_less() {
-    let narrow = Wiring {
-        mtu: 1400,
-        ..Wiring::direct()
-    };
-    fits_exactly(narrow, 1350);
-}
-
-#[test]
-fn a_jumbo_underlay_leaves_more() {
-    let jumbo = Wiring {
-        mtu: 9000,
-        ..Wiring::direct()
-    };
-    fits_exactly(jumbo, 8950);
+fn a_narrow_underlay_leaves_less_and_a_jumbo_one_more() {
+    for mtu in [1400, 9000] {
+        let pair = pair(
+            Wiring {
+                mtu,
+                ..Wiring::direct()
+            },
+            Encap::Native,
+        );
+        fits_exactly(&pair, walks_of(Encap::Native), mtu - 50);
+    }
 }
 
 /// A packet of exactly `mtu` bytes arrives; the container's own kernel refuses one more byte.
-fn fits_exactly(wiring: Wiring, mtu: u32) {
-    let pair = pair(wiring, Encap::Native);
+pub(crate) fn fits_exactly(pair: &Pair, walks: [&str; 2], mtu: u32) {
     assert_eq!(pair.one.eth0.link.mtu, mtu);
     assert_eq!(pair.two.eth0.link.mtu, mtu);
     for to in addresses(&pair.two) {
         let count = |length| {
             Counters::during([&pair.a], || {
-                let pinged = whole(&pair, to, length)?;
+                let pinged = whole(pair, to, length)?;
                 let fits = length <= mtu;
                 assert_eq!(pinged.count.is_complete(), fits, "{}", pinged.output);
                 assert_ne!(
@@ -68,7 +53,7 @@ fn fits_exactly(wiring: Wiring, mtu: u32) {
         let [largest] = count(mtu);
         let [larger] = count(mtu + 1);
 
-        expect_exactly(&largest, &[("decapsulated", 2), ("encapsulated", 2)]);
+        expect_exactly(&largest, &walks.map(|walk| (walk, 2)));
         expect_exactly(&larger, &[]);
     }
 }
@@ -85,22 +70,7 @@ fn whole(pair: &Pair, to: IpAddr, length: u32) -> Result<Pinged> {
     ping.run()
 }
 
-#[test]
-fn a_container_with_too_large_an_mtu_learns_the_right_one_on_an_ipv4_underlay() {
-    learns_the_mtu(&pair(wire(Families::V4), Encap::Native), 1450);
-}
-
-#[test]
-fn a_container_with_too_large_an_mtu_learns_the_right_one_on_an_ipv6_underlay() {
-    learns_the_mtu(&pair(wire(Families::V6), Encap::Native), 1430);
-}
-
-#[test]
-fn a_container_with_too_large_an_mtu_learns_the_right_one_in_device_mode_too() {
-    learns_the_mtu(&pair(wire(Families::V4), Encap::Device), 1450);
-}
-
-fn learns_the_mtu(pair: &Pair, mtu: u32) {
+pub(crate) fn a_container_with_too_large_an_mtu_learns(pair: &Pair, mtu: u32) {
     set_mtu(&pair.one, 1500).expect("a larger MTU");
     let [v4, v6] = addresses(&pair.two);
     let message_v4 = format!("Frag needed and DF set (mtu = {mtu})");
@@ -120,53 +90,27 @@ fn learns_the_mtu(pair: &Pair, mtu: u32) {
     }
 }
 
-#[test]
-fn tcp_finds_the_mtu_in_native_mode() {
-    tcp_finds_the_mtu(Encap::Native);
-}
-
-#[test]
-fn tcp_finds_the_mtu_in_device_mode() {
-    tcp_finds_the_mtu(Encap::Device);
-}
-
 /// Both ends assume an MTU of 1500 bytes.
-fn tcp_finds_the_mtu(encap: Encap) {
-    for families in [Families::V4, Families::V6] {
-        let pair = pair(wire(families), encap);
-        for guest in [&pair.one, &pair.two] {
-            set_mtu(guest, 1500).expect("a larger MTU");
-        }
-        for to in addresses(&pair.two) {
-            let exchange = Exchange {
-                client: pair.one.namespace(),
-                server: pair.two.namespace(),
-                address: to,
-            };
+pub(crate) fn tcp_finds_the_mtu(pair: &Pair) {
+    for guest in [&pair.one, &pair.two] {
+        set_mtu(guest, 1500).expect("a larger MTU");
+    }
+    for to in addresses(&pair.two) {
+        let exchange = Exchange::new(pair.one.namespace(), pair.two.namespace(), to);
 
-            let counted = Counters::during([&pair.a, &pair.b], || exchange.tcp(&[1_000_000]))
-                .expect("a talk");
+        let counted = Counters::during([&pair.a, &pair.b], || exchange.tcp(&[1_000_000]));
 
-            for host in &counted {
-                assert!(host.walk("mtu-told") > 0, "{to}: {host:?}");
-                assert_eq!(host.losses(), [], "{to}: {host:?}");
-            }
+        for host in &counted.expect("a talk") {
+            assert!(host.walk("mtu-told") > 0, "{to}: {host:?}");
+            assert_eq!(host.losses(), [], "{to}: {host:?}");
         }
     }
 }
 
 #[test]
-fn no_outer_packet_is_too_large_on_an_ipv4_underlay_without_offloads() {
+fn no_outer_packet_is_too_large_without_offloads() {
     stays_within(Families::V4, Encap::Native);
-}
-
-#[test]
-fn no_outer_packet_is_too_large_on_an_ipv6_underlay_without_offloads() {
     stays_within(Families::V6, Encap::Native);
-}
-
-#[test]
-fn no_outer_packet_is_too_large_in_device_mode_without_offloads() {
     stays_within(Families::V4, Encap::Device);
 }
 
@@ -178,11 +122,7 @@ fn stays_within(families: Families, encap: Encap) {
     };
     let pair = pair(wiring, encap);
     for to in addresses(&pair.two) {
-        let exchange = Exchange {
-            client: pair.one.namespace(),
-            server: pair.two.namespace(),
-            address: to,
-        };
+        let exchange = Exchange::new(pair.one.namespace(), pair.two.namespace(), to);
         let directory = pair.session().directory();
         let capture =
             Capture::start(pair.a.namespace(), DEVICE, "udp", 5000, directory).expect("a capture");
@@ -201,23 +141,18 @@ fn stays_within(families: Families, encap: Encap) {
 /// ICMP errors tell them so.
 #[test]
 fn a_narrow_link_behind_a_router_stops_no_connection() {
-    let session = Session::for_test().expect("a session");
     let wiring = Wiring {
         families: Families::V6,
         ..Wiring::default()
     };
-    let underlay = Underlay::build(&session, "u", &["a", "b"], wiring).expect("an underlay");
+    let (session, underlay) = Underlay::for_test(&["a", "b"], wiring).expect("an underlay");
     let router = underlay.switch().expect("a switch").clone();
     route_through(&router, &underlay, 1400).expect("routes");
     let config = cluster::config(underlay.machines()).encap(Encap::Native);
     let pair = Pair::on(session, underlay, &config).expect("a pair");
 
     for to in addresses(&pair.two) {
-        let exchange = Exchange {
-            client: pair.one.namespace(),
-            server: pair.two.namespace(),
-            address: to,
-        };
+        let exchange = Exchange::new(pair.one.namespace(), pair.two.namespace(), to);
         let [counted] = Counters::during([&pair.a], || exchange.tcp(&[1_000_000])).expect("a talk");
 
         assert!(counted.walk("mtu-told") > 0, "{to}: {counted:?}");

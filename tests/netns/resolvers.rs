@@ -15,6 +15,7 @@ use overlay_tests::{
     names, process,
     resolvers::{Found, Library, parse},
     static_config::Network,
+    words,
 };
 
 const UPSTREAM: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 5300);
@@ -170,16 +171,9 @@ fn every_name_is_answered_before_a_resolver_loses_patience() {
     let (udp, tcp) = (udp.expect("a UDP socket"), tcp.expect("a TCP socket"));
     udp.set_read_timeout(Some(TICK)).expect("a time limit");
     tcp.set_nonblocking(true).expect("a socket");
-    let mut boxed = host.cli(&[
-        "run",
-        "--network",
-        RED,
-        "--name",
-        "boxed",
-        "--",
-        "sleep",
-        "1000",
-    ]);
+    let mut boxed = host.cli(&words(&format!(
+        "run --network {RED} --name boxed -- sleep 1000"
+    )));
     let log = directory.join("boxed.log");
     let _boxed = process::Daemon::start("boxed", &mut boxed, &log).expect("started");
 

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{
-    Counters, Namespace, Pair, Session, Underlay, Wiring,
+    Counters, Namespace, Pair, Underlay, Wiring,
     cluster::{self, Guest},
     static_config::Encap,
     traffic::{Exchange, Ping, Pinged},
@@ -25,10 +25,26 @@ pub(crate) fn wire(families: Families) -> Wiring {
 
 /// A pair on an underlay wired like that.
 pub(crate) fn pair(wiring: Wiring, encap: Encap) -> Pair {
-    let session = Session::for_test().expect("a session");
-    let underlay = Underlay::build(&session, "u", &["a", "b"], wiring).expect("an underlay");
+    let (session, underlay) = Underlay::for_test(&["a", "b"], wiring).expect("an underlay");
     let config = cluster::config(underlay.machines()).encap(encap);
     Pair::on(session, underlay, &config).expect("a pair")
+}
+
+/// Replaces both containers with ones that have learned no neighbours and no MTUs.
+pub(crate) fn renew(pair: &mut Pair) {
+    let [one, two] = [(&pair.one, &pair.a), (&pair.two, &pair.b)].map(|(old, host)| {
+        old.detach_at_once(host, cluster::BLUE).expect("detached");
+        Guest::new(pair.session(), host, &format!("{}x", old.name())).expect("a container")
+    });
+    (pair.one, pair.two) = (one, two);
+}
+
+/// What a host counts for the two directions between hosts.
+pub(crate) fn walks_of(encap: Encap) -> [&'static str; 2] {
+    match encap {
+        Encap::Native | Encap::Auto => ["decapsulated", "encapsulated"],
+        Encap::Device => ["device", "tunnelled"],
+    }
 }
 
 /// Another container on host `a`.
@@ -39,6 +55,11 @@ pub(crate) fn neighbour(pair: &Pair) -> Guest {
 /// The addresses of a container, IPv4 first.
 pub(crate) fn addresses(guest: &Guest) -> [IpAddr; 2] {
     [guest.v4().into(), guest.v6().into()]
+}
+
+/// The addresses of a machine with both families, IPv4 first.
+pub(crate) fn both(machine: &overlay_tests::Machine) -> [IpAddr; 2] {
+    machine.addresses().try_into().expect("both families")
 }
 
 /// Three small requests in both families.
@@ -70,11 +91,7 @@ pub(crate) fn exchange_messages(
     server: &Namespace,
     address: IpAddr,
 ) -> Result<()> {
-    let exchange = Exchange {
-        client,
-        server,
-        address,
-    };
+    let exchange = Exchange::new(client, server, address);
     exchange.tcp(&[1, 1000, 300_000])?;
     exchange.udp(&[1, 1000])
 }
@@ -111,11 +128,11 @@ impl Inbox {
     const QUIET_PERIOD: Duration = Duration::from_millis(500);
 
     pub(crate) fn of(namespace: &Namespace) -> Self {
-        let socket = namespace.run(|| UdpSocket::bind(("::", Self::PORT)));
-        let socket = socket.expect("the namespace").expect("a socket");
-        let limited = socket.set_read_timeout(Some(Self::QUIET_PERIOD));
-        limited.expect("a limit");
-        Self(socket)
+        Self(
+            namespace
+                .udp(("::", Self::PORT), Self::QUIET_PERIOD)
+                .expect("a socket"),
+        )
     }
 
     /// Number of datagrams received, until none comes for a while.

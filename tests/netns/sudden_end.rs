@@ -58,16 +58,10 @@ fn nothing_half_made_is_left_of_attachments_that_were_cut_short() {
         let name = format!("c{attempt}");
         let container = Container::new(pair.session(), &name).expect("a namespace");
         let netns = container.namespace().path().display().to_string();
-        let arguments = [
-            "attach",
-            "--netns",
-            &netns,
-            "--network",
-            BLUE,
-            "--name",
-            &name,
-        ];
-        let mut attach = pair.a.cli(&arguments);
+        let mut attach = pair
+            .a
+            .cli(&["attach", "--netns", &netns, "--network", BLUE]);
+        attach.args(["--name", &name]);
         let asking = thread::spawn(move || process::capture(&mut attach));
         thread::sleep(STEP * attempt / 2);
 
@@ -94,10 +88,7 @@ fn no_ping_is_lost_when_starting_agents_are_killed() {
 
     for (attempt, config) in (0..ATTEMPTS).zip(configs.iter().cycle()) {
         pair.a.write_config(config).expect("a configuration");
-        let mut agent = pair.a.namespace().command(&pair.a.binaries().agent);
-        agent.arg("--config").arg(pair.a.config_file());
-        agent.arg("--run-dir").arg(pair.a.run_dir());
-        agent.arg("--data-dir").arg(pair.a.data_dir());
+        let mut agent = pair.a.agent_command();
         let mut starting = Daemon::start("a short-lived agent", &mut agent, &log).expect("started");
         thread::sleep(STEP * attempt);
         starting.kill().expect("killed");

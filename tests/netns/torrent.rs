@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_tests::{Namespace, interrupt};
+use overlay_tests::{Namespace, eventually};
 
 /// A flow has stopped if nothing arrives for this long.
 const QUIET: Duration = Duration::from_millis(500);
@@ -26,12 +26,7 @@ pub(crate) struct Torrent {
 impl Torrent {
     /// Returns when datagrams of `size` bytes arrive.
     pub(crate) fn start(from: &Namespace, to: &Namespace, address: IpAddr, size: usize) -> Self {
-        let open = |namespace: &Namespace| {
-            let socket = namespace.run(|| UdpSocket::bind("[::]:0"));
-            socket.expect("the namespace").expect("a socket")
-        };
-        let (sender, receiver) = (open(from), open(to));
-        receiver.set_read_timeout(Some(QUIET)).expect("a limit");
+        let [sender, receiver] = [from, to].map(|it| it.udp("[::]:0", QUIET).expect("a socket"));
         let to = (address, receiver.local_addr().expect("a port").port());
         let is_stopped = Arc::new(AtomicBool::new(false));
         let stop = Arc::clone(&is_stopped);
@@ -54,14 +49,16 @@ impl Torrent {
     /// Waits for more datagrams than a socket holds.
     pub(crate) fn expect_flowing(&self, after: &str) {
         let flows = || (0..600).all(|_| self.receiver.recv(&mut [0]).is_ok());
-        let flows = interrupt::wait_until(PATIENCE, flows).expect("not interrupted");
-        assert!(flows, "nothing arrives after {after}");
+        eventually(PATIENCE, format!("nothing arrives after {after}"), flows);
     }
 
     pub(crate) fn expect_stopped(&self, after: &str) {
         let is_quiet = || (0..1000).any(|_| self.receiver.recv(&mut [0]).is_err());
-        let is_quiet = interrupt::wait_until(PATIENCE, is_quiet).expect("not interrupted");
-        assert!(is_quiet, "datagrams still arrive after {after}");
+        eventually(
+            PATIENCE,
+            format!("datagrams still arrive after {after}"),
+            is_quiet,
+        );
     }
 }
 

@@ -34,11 +34,7 @@ fn counted(traffic: &Value, list: &str, name: &str) -> [Volume; 2] {
 
 /// Sends datagrams of so many bytes and their echoes.
 fn exchange(client: &Guest, server: &Guest, lengths: &[usize]) {
-    let exchange = Exchange {
-        client: client.namespace(),
-        server: server.namespace(),
-        address: server.v4().into(),
-    };
+    let exchange = Exchange::new(client.namespace(), server.namespace(), server.v4().into());
     exchange.udp(lengths).expect("echoes");
 }
 

@@ -19,13 +19,21 @@ fn expect_freed(ids: &Ids) {
     assert!(freed, "left in the kernel: {:?}", ids.alive());
 }
 
-fn uninstalling_leaves_nothing(attach: Attach, end: fn(&mut Host) -> anyhow::Result<()>) {
-    let mut idle = Idle::with(|config| config.attach(attach));
+fn uninstalling_leaves_nothing(idle: &mut Idle, end: fn(&mut Host) -> anyhow::Result<()>) {
     let before = Traces::of(&idle.host).expect("traces");
     idle.host.start_agent().expect("started");
     let guests = [idle.guest("one"), idle.guest("two")];
+    let endpoints = idle.host.overlay(&["endpoint", "ls", "--quiet"]);
+    assert_eq!(endpoints.expect("a list").lines().count(), 2);
     let ids = Pinned::of(&idle.host).ids().expect("numbers");
-    assert_ne!(Traces::of(&idle.host).expect("traces"), before);
+    let running = Traces::of(&idle.host).expect("traces");
+    assert_ne!(running, before);
+
+    let refusal = format!("{:#}", idle.host.uninstall().expect_err("it runs"));
+    let is_explained = refusal.contains("agent.sock") && refusal.contains("stop it first");
+    assert!(is_explained, "{refusal}");
+    assert_eq!(Traces::of(&idle.host).expect("traces"), running);
+    assert!(idle.host.status().is_ok(), "the agent answers");
     end(&mut idle.host).expect("ended");
 
     let output = idle.host.uninstall().expect("uninstalled");
@@ -41,19 +49,18 @@ fn uninstalling_leaves_nothing(attach: Attach, end: fn(&mut Host) -> anyhow::Res
     assert_eq!(Traces::of(&idle.host).expect("traces"), before);
 }
 
+/// Each round also shows that an agent starts again after the one before was uninstalled.
 #[test]
-fn nothing_is_left_of_an_agent_that_was_stopped() {
-    uninstalling_leaves_nothing(Attach::Tcx, Host::stop_agent);
-}
-
-#[test]
-fn nothing_is_left_of_an_agent_that_was_killed() {
-    uninstalling_leaves_nothing(Attach::Tcx, Host::kill_agent);
+fn nothing_is_left_of_an_agent_that_was_stopped_or_killed() {
+    let mut idle = Idle::with(|config| config.attach(Attach::Tcx));
+    uninstalling_leaves_nothing(&mut idle, Host::stop_agent);
+    uninstalling_leaves_nothing(&mut idle, Host::kill_agent);
 }
 
 #[test]
 fn nothing_is_left_of_an_agent_with_filters() {
-    uninstalling_leaves_nothing(Attach::Clsact, Host::stop_agent);
+    let mut idle = Idle::with(|config| config.attach(Attach::Clsact));
+    uninstalling_leaves_nothing(&mut idle, Host::stop_agent);
 }
 
 #[test]
@@ -81,42 +88,6 @@ fn what_belongs_to_others_stays() {
 
     assert_eq!(Traces::of(&idle.host).expect("traces"), before);
     drop(guest);
-}
-
-#[test]
-fn an_agent_that_runs_is_not_uninstalled() {
-    let mut idle = Idle::with(|config| config.attach(Attach::Tcx));
-    idle.host.start_agent().expect("started");
-    let guest = idle.guest("one");
-    let before = Traces::of(&idle.host).expect("traces");
-
-    let refused = idle.host.uninstall().expect_err("refused");
-
-    let output = format!("{refused:#}");
-    assert!(
-        output.contains("agent.sock") && output.contains("stop it first"),
-        "{output}"
-    );
-    assert_eq!(Traces::of(&idle.host).expect("traces"), before);
-    assert!(idle.host.status().is_ok(), "the agent answers");
-    drop(guest);
-}
-
-#[test]
-fn an_uninstalled_agent_can_be_started_again() {
-    let mut idle = Idle::with(|config| config.attach(Attach::Tcx));
-    for name in ["first", "second"] {
-        idle.host.start_agent().expect("started");
-        let guest = idle.guest(name);
-        let endpoints = idle
-            .host
-            .overlay(&["endpoint", "ls", "--quiet"])
-            .expect("a list");
-        assert_eq!(endpoints.lines().count(), 1, "{endpoints}");
-        idle.host.stop_agent().expect("stopped");
-        idle.host.uninstall().expect("uninstalled");
-        drop(guest);
-    }
 }
 
 #[test]

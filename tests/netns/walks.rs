@@ -3,62 +3,62 @@
 use std::net::IpAddr;
 
 use overlay_tests::{
-    Binaries, Container, Counters, Host, Session, Underlay, Wiring,
+    Binaries, Container, Counters, Host, Pair, Underlay, Wiring,
     cluster::{self, Guest, RED},
     static_config::Encap,
     traffic::{Ping, ping},
     underlay::Families,
 };
 
-use crate::scene::{
-    addresses, answers, exchange_all, exchange_messages, expect_exactly, expect_only, neighbour,
-    pair, ping_both_families, wire,
+use crate::{
+    fragments, mtu,
+    scene::{
+        addresses, answers, exchange_all, exchange_messages, expect_exactly, expect_only,
+        neighbour, pair, ping_both_families, renew, walks_of, wire,
+    },
 };
 
 #[test]
-fn containers_of_one_host_talk_without_the_underlay() {
-    let pair = pair(wire(Families::V4), Encap::Native);
-    let near = neighbour(&pair);
-
-    let [greeting, silent] =
-        Counters::during([&pair.a, &pair.b], || ping_both_families(&pair.one, &near))
-            .expect("a greeting");
-    let [talking, _] =
-        Counters::during([&pair.a, &pair.b], || exchange_all(&pair.one, &near)).expect("a talk");
-
-    expect_exactly(&greeting, &[("local", 12)]);
-    expect_exactly(&silent, &[]);
-    expect_only(&talking, &["local"]);
-}
-
-#[test]
 fn the_program_encapsulates_on_an_ipv4_underlay() {
-    crosses(Families::V4, Encap::Native);
+    let mut pair = crosses(Families::V4, Encap::Native, 1450);
+    renew(&mut pair);
+    fragments::fragments_of_fragments_are_put_together_again(&pair);
 }
 
 #[test]
 fn the_program_encapsulates_on_an_ipv6_underlay() {
-    crosses(Families::V6, Encap::Native);
+    crosses(Families::V6, Encap::Native, 1430);
 }
 
 #[test]
 fn the_kernels_device_encapsulates_on_an_ipv4_underlay() {
-    crosses(Families::V4, Encap::Device);
+    crosses(Families::V4, Encap::Device, 1450);
 }
 
 #[test]
 fn the_kernels_device_encapsulates_on_an_ipv6_underlay() {
-    crosses(Families::V6, Encap::Device);
+    crosses(Families::V6, Encap::Device, 1430);
 }
 
-fn crosses(families: Families, encap: Encap) {
-    // What each host counts for the two directions.
-    let walks = if encap == Encap::Native {
-        ["decapsulated", "encapsulated"]
-    } else {
-        ["device", "tunnelled"]
-    };
-    let pair = pair(wire(families), encap);
+/// All checks of traffic between two hosts, each with new containers. `mtu` is what the underlay leaves them.
+fn crosses(families: Families, encap: Encap, mtu: u32) -> Pair {
+    let (mut pair, walks) = (pair(wire(families), encap), walks_of(encap));
+    let checks: [&dyn Fn(&Pair); 6] = [
+        &|pair| both_directions_take(pair, walks),
+        &|pair| mtu::fits_exactly(pair, walks, mtu),
+        &|pair| mtu::a_container_with_too_large_an_mtu_learns(pair, mtu),
+        &mtu::tcp_finds_the_mtu,
+        &|pair| fragments::large_datagrams_cross_whole(pair, walks),
+        &|pair| fragments::what_may_be_fragmented_arrives(pair, families, encap),
+    ];
+    for check in checks {
+        renew(&mut pair);
+        check(&pair);
+    }
+    pair
+}
+
+fn both_directions_take(pair: &Pair, walks: [&str; 2]) {
     let hosts = [&pair.a, &pair.b];
 
     let greeting =
@@ -68,6 +68,9 @@ fn crosses(families: Families, encap: Encap) {
         Counters::during(hosts, || exchange_all(&pair.two, &pair.one)).expect("a talk back");
 
     for counted in &greeting {
+        // Each node replies to ARP and neighbour solicitations itself, so only the pings cross.
+        assert!(counted.walk("arp-answered") > 0, "{counted:?}");
+        assert!(counted.walk("neighbour-answered") > 0, "{counted:?}");
         expect_exactly(counted, &walks.map(|walk| (walk, 6)));
     }
     for counted in talking.iter().chain(&answering) {
@@ -76,26 +79,25 @@ fn crosses(families: Families, encap: Encap) {
 }
 
 #[test]
-fn neighbours_are_answered_for_by_the_node_itself() {
+fn containers_of_one_host_talk_without_the_underlay() {
     let pair = pair(wire(Families::V4), Encap::Native);
+    let near = neighbour(&pair);
 
-    let [a, b] = Counters::during([&pair.a, &pair.b], || {
-        ping_both_families(&pair.one, &pair.two)
-    })
-    .expect("a greeting");
+    let [greeting, silent] =
+        Counters::during([&pair.a, &pair.b], || ping_both_families(&pair.one, &near))
+            .expect("a greeting");
+    let talk = || {
+        exchange_all(&pair.one, &near).and_then(|()| fragments::large_datagrams(&pair.one, &near))
+    };
+    let [talking] = Counters::during([&pair.a], talk).expect("a talk");
 
-    for counted in [&a, &b] {
-        assert!(counted.walk("arp-answered") > 0, "{counted:?}");
-        assert!(counted.walk("neighbour-answered") > 0, "{counted:?}");
-    }
-    // Only these pings crossed the underlay.
-    expect_exactly(&a, &[("decapsulated", 6), ("encapsulated", 6)]);
+    expect_exactly(&greeting, &[("local", 12)]);
+    expect_exactly(&silent, &[]);
+    expect_only(&talking, &["local"]);
+    a_container_on_two_networks_talks_on_both(&pair, &near);
 }
 
-#[test]
-fn a_container_on_two_networks_talks_on_both() {
-    let pair = pair(wire(Families::V4), Encap::Native);
-    let blue = neighbour(&pair);
+fn a_container_on_two_networks_talks_on_both(pair: &Pair, blue: &Guest) {
     let red = Container::new(pair.session(), "red").expect("a container");
     let red_address: IpAddr = red
         .attach(&pair.b, RED, &[])
@@ -110,7 +112,7 @@ fn a_container_on_two_networks_talks_on_both() {
         .expect("attached to both");
 
     assert_eq!(second.link.name, "eth1");
-    exchange_all(&pair.one, &blue).expect("a talk on blue, near");
+    exchange_all(&pair.one, blue).expect("a talk on blue, near");
     exchange_all(&pair.one, &pair.two).expect("a talk on blue, far");
     answers(Ping::new(pair.one.namespace(), red_address)).expect("an answer on red");
     exchange_messages(pair.one.namespace(), red.namespace(), red_address).expect("a talk on red");
@@ -120,9 +122,8 @@ fn a_container_on_two_networks_talks_on_both() {
 
 #[test]
 fn every_container_of_three_hosts_reaches_every_other() {
-    let session = Session::for_test().expect("a session");
-    let underlay = Underlay::build(&session, "u", &["a", "b", "c"], Wiring::default())
-        .expect("an underlay of three");
+    let (session, underlay) =
+        Underlay::for_test(&["a", "b", "c"], Wiring::default()).expect("an underlay of three");
     let config = cluster::config(underlay.machines());
     let binaries = Binaries::find().expect("binaries");
     let hosts: Vec<Host> = underlay

@@ -183,7 +183,7 @@ impl Fixture {
 
         let mut nodes: Array<_, Node> = fixture.map(abi::map::NODE);
         let node = Node {
-            gateway_ifindex: 9,
+            gateway_far: 9,
             gateway_mtu: 1450,
             ingress_vni: 0,
             gateway_mac: GATEWAY_NEAR_MAC,

@@ -2,6 +2,9 @@
 
 use std::net::IpAddr;
 
+use etherparse::UdpHeader;
+pub(crate) use overlay_tests::traffic::raw::checksum;
+
 /// Ethernet around `payload`.
 pub(crate) fn ethernet(
     source: [u8; 6],
@@ -60,13 +63,8 @@ pub(crate) fn ipv6(source: [u8; 16], destination: [u8; 16], next: u8, payload: &
 
 /// UDP with a zero checksum around `payload`.
 pub(crate) fn udp(source: u16, destination: u16, payload: &[u8]) -> Vec<u8> {
-    let mut packet = Vec::new();
-    packet.extend(source.to_be_bytes());
-    packet.extend(destination.to_be_bytes());
-    packet.extend((8 + payload.len() as u16).to_be_bytes());
-    packet.extend([0, 0]);
-    packet.extend(payload);
-    packet
+    let header = UdpHeader::without_ipv4_checksum(source, destination, payload.len());
+    [&header.expect("a short payload").to_bytes(), payload].concat()
 }
 
 /// An IP packet of either family in its frame, with right checksums of IP and of what is inside.
@@ -77,7 +75,7 @@ pub(crate) fn between(
     protocol: u8,
     transport: &[u8],
 ) -> Vec<u8> {
-    let transport = sealed(source, destination, protocol, transport);
+    let transport = with_checksum(source, destination, protocol, transport);
     match (source, destination) {
         (IpAddr::V4(source), IpAddr::V4(destination)) => {
             let ip = Ipv4 {
@@ -97,21 +95,21 @@ pub(crate) fn between(
 }
 
 /// A transport header and its payload with the checksum that its protocol has.
-pub(crate) fn sealed(
+pub(crate) fn with_checksum(
     source: IpAddr,
     destination: IpAddr,
     protocol: u8,
     transport: &[u8],
 ) -> Vec<u8> {
-    let mut sealed = transport.to_vec();
+    let mut bytes = transport.to_vec();
     let (at, has_pseudo_header) = match protocol {
         6 => (16, true),
         17 => (6, true),
         58 => (2, true),
         1 => (2, false),
-        _ => return sealed,
+        _ => return bytes,
     };
-    sealed[at..at + 2].fill(0);
+    bytes[at..at + 2].fill(0);
     let mut summed = Vec::new();
     if has_pseudo_header {
         for address in [source, destination] {
@@ -120,13 +118,13 @@ pub(crate) fn sealed(
                 IpAddr::V6(address) => summed.extend(address.octets()),
             }
         }
-        summed.extend((sealed.len() as u32).to_be_bytes());
+        summed.extend((bytes.len() as u32).to_be_bytes());
         summed.extend([0, 0, 0, protocol]);
     }
-    summed.extend(&sealed);
+    summed.extend(&bytes);
     let sum = checksum(&summed);
-    sealed[at..at + 2].copy_from_slice(&sum.to_be_bytes());
-    sealed
+    bytes[at..at + 2].copy_from_slice(&sum.to_be_bytes());
+    bytes
 }
 
 /// A TCP header without options before `payload`.
@@ -197,16 +195,4 @@ pub(crate) fn solicitation(mac: [u8; 6], source: [u8; 16], target: [u8; 16]) -> 
     ];
     let group_mac = [0x33, 0x33, 0xff, target[13], target[14], target[15]];
     ethernet(mac, group_mac, 0x86dd, &ipv6(source, group, 58, &message))
-}
-
-/// The Internet checksum over `bytes` (RFC 1071).
-pub(crate) fn checksum(bytes: &[u8]) -> u16 {
-    let mut sum: u32 = bytes
-        .chunks(2)
-        .map(|pair| u32::from(pair[0]) << 8 | u32::from(pair.get(1).copied().unwrap_or(0)))
-        .sum();
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    !(sum as u16)
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use aya::maps::{Array, HashMap, MapData, lpm_trie::LpmTrie};
 use overlay_common::{
     abi,
-    endpoint::{ENDPOINT_BALANCED, Endpoint, EndpointKey},
+    endpoint::{ENDPOINT_REVERSE_NAT, Endpoint, EndpointKey},
     flow::{Flow, FlowKey},
     interface::Interface,
     route::{BlockKey, NOBODY, Route},
@@ -84,7 +84,7 @@ impl Fixture {
             let mut endpoints: HashMap<_, EndpointKey, Endpoint> = self.map(abi::map::ENDPOINT);
             let key = EndpointKey::new(VNI, family.client.into());
             let mut endpoint = endpoints.get(&key, 0).expect("the client");
-            endpoint.flags = ENDPOINT_BALANCED;
+            endpoint.flags = ENDPOINT_REVERSE_NAT;
             endpoints.insert(key, endpoint, 0).expect("insert");
         }
     }

@@ -9,14 +9,15 @@ use overlay_tests::{
 };
 
 use crate::scene::{
-    BLUE, OUTSIDE, client, targets_with_short_timeout, three_hosts, vip_target, web,
+    BLUE, OUTSIDE, client, from_outside, pause, targets_with_short_timeout, three_hosts,
+    vip_target, web,
 };
 
 /// How long new connections may fail after a task was killed.
-const TASK: Duration = Duration::from_millis(200);
+pub(crate) const TASK: Duration = Duration::from_millis(200);
 
 /// How long new connections may fail after a host was killed.
-const HOST: Duration = Duration::from_secs(3);
+pub(crate) const HOST: Duration = Duration::from_secs(3);
 
 /// How long a client's datagrams may go to a task that has ended.
 const FLOW: Duration = Duration::from_secs(1);
@@ -27,12 +28,12 @@ const DRAIN: Duration = Duration::from_secs(2);
 /// Number of requests during a planned end; none may fail.
 const PLANNED: usize = 100_000;
 
-fn pause(time: Duration) {
-    interrupt::pause(time).expect("no interruption");
-}
-
 /// Calls `fault` under load, continues the load for a while, and returns how long requests failed.
-fn outage(load: Vec<Load>, fault: impl FnOnce(), after: Duration) -> Vec<(Duration, Record)> {
+pub(crate) fn outage(
+    load: Vec<Load>,
+    fault: impl FnOnce(),
+    after: Duration,
+) -> Vec<(Duration, Record)> {
     pause(Duration::from_secs(1));
     let begun = Instant::now();
     fault();
@@ -58,8 +59,7 @@ fn a_killed_task_fails_new_connections_for_a_fifth_of_a_second_at_most() {
     let service = web(&swarm, &["--publish", "8080:80"], &[0, 1, 2]);
     let (client, _) = client(&swarm, 0);
     let inside = vip_target(&service, &client, 0);
-    let outside = Target::http(swarm[OUTSIDE].namespace(), published(&swarm[0], 8080));
-    await_service(&outside).expect("an answer");
+    let outside = from_outside(&swarm, 0, 8080);
 
     let load = [&inside, &outside].map(|target| target.load(4, Duration::from_millis(2)));
     // The task is on another host than the ones that get the requests.
@@ -118,8 +118,7 @@ fn nothing_fails_when_a_task_leaves_as_planned() {
     let mut service = web(&swarm, &options, &[0, 1, 2, 2]);
     let (client, _) = client(&swarm, 0);
     let inside = vip_target(&service, &client, 0);
-    let outside = Target::http(swarm[OUTSIDE].namespace(), published(&swarm[1], 8080));
-    await_service(&outside).expect("an answer");
+    let outside = from_outside(&swarm, 1, 8080);
 
     let start = Instant::now();
     let load = [&inside, &outside].map(|target| target.load(4, Duration::ZERO));

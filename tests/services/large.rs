@@ -1,43 +1,28 @@
 //! Twenty-five nodes: they notice the end of a task or of a host as fast as three.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use overlay_tests::{
-    Binaries, Service, Session, Swarm, Wiring, interrupt,
+    Service, Swarm, Wiring,
     service::{await_service, cut_off, published},
-    traffic::{Load, Record, Target},
+    traffic::{Load, Target},
 };
 
-use crate::scene::{BLUE, client, vip_target};
+use crate::{
+    failures::{HOST, TASK, outage},
+    scene::{BLUE, client, vip_target},
+};
 
 const NODES: usize = 25;
-
-/// How long new connections may fail after a task was killed, and after its host was.
-const TASK: Duration = Duration::from_millis(200);
-const HOST: Duration = Duration::from_secs(3);
 
 /// Twenty-five hosts in a swarm, and one outside.
 fn many_hosts() -> Swarm {
     let mut names: Vec<String> = (1..=NODES).map(|number| format!("n{number}")).collect();
     names.push("x".to_owned());
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let session = Session::for_test().expect("a session");
-    let binaries = Binaries::find().expect("programs");
-    let swarm = Swarm::besides(session, Wiring::default(), &names, NODES, &binaries, "");
-    let swarm = swarm.expect("a swarm");
+    let swarm = Swarm::with(Wiring::default(), &names, NODES, "").expect("a swarm");
     swarm.network(BLUE, &[]).expect("a network");
     swarm
-}
-
-fn outages(loads: Vec<Load>, fault: impl FnOnce(), after: Duration) -> Vec<(Duration, Record)> {
-    interrupt::pause(Duration::from_secs(1)).expect("no interruption");
-    let begun = Instant::now();
-    fault();
-    interrupt::pause(after).expect("no interruption");
-    let records = loads.into_iter().map(|load| load.stop().expect("a record"));
-    records
-        .map(|record| (record.outage(begun), record))
-        .collect()
 }
 
 #[test]
@@ -63,12 +48,12 @@ fn twenty_five_nodes_know_of_the_end_of_a_task_and_of_a_host_in_time() {
     };
 
     let kill = || service.tasks()[2].kill().expect("a kill");
-    for (outage, record) in outages(load(5), kill, Duration::from_secs(3)) {
+    for (outage, record) in outage(load(5), kill, Duration::from_secs(3)) {
         let last = record.failures().last();
         assert!(outage <= TASK, "a task: {outage:?}, the last by {last:?}");
     }
     let cut = || cut_off(&swarm, 24).expect("a cut");
-    for (outage, record) in outages(load(20), cut, Duration::from_secs(8)) {
+    for (outage, record) in outage(load(20), cut, Duration::from_secs(8)) {
         let last = record.failures().last();
         assert!(outage <= HOST, "a host: {outage:?}, the last by {last:?}");
     }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use overlay_tests::{Container, Swarm, interrupt, process, service::resolve, swarm::AGREED};
+use overlay_tests::{Container, Swarm, interrupt, process, service::resolve, swarm::AGREED, words};
 
 use crate::scene::{BLUE, three_hosts, web};
 
@@ -32,9 +32,8 @@ fn await_name(swarm: &Swarm, place: usize, network: &str, name: &str, addresses:
 #[test]
 fn containers_are_found_by_name_and_alias_on_every_host() {
     let swarm = three_hosts();
-    let db = Container::new(swarm.session(), "db").expect("a container");
-    let eth0 = db
-        .attach(&swarm[1], BLUE, &["--alias", "database"])
+    let (db, eth0) = swarm
+        .guest_with(1, BLUE, "db", &["--alias=database"])
         .expect("attach");
 
     for place in 0..3 {
@@ -99,20 +98,13 @@ fn a_name_is_never_answered_on_another_network() {
 fn the_same_name_stands_for_another_container_on_another_network() {
     let swarm = three_hosts();
     swarm.network("red", &[]).expect("a network");
-    let blue = Container::new(swarm.session(), "db").expect("a container");
-    let in_blue = blue.attach(&swarm[0], BLUE, &[]).expect("attach");
+    let (_blue, in_blue) = swarm.guest_with(0, BLUE, "db", &[]).expect("attach");
     let red = Container::new(swarm.session(), "db2").expect("a container");
     let path = red.namespace().path().to_string_lossy().into_owned();
     swarm[1]
-        .overlay(&[
-            "attach",
-            "--netns",
-            &path,
-            "--network",
-            "red",
-            "--name",
-            "db",
-        ])
+        .overlay(&words(&format!(
+            "attach --netns {path} --network red --name db"
+        )))
         .expect("attach");
 
     await_name(&swarm, 2, BLUE, "db", &in_blue.addresses());

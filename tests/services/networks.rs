@@ -1,33 +1,24 @@
 //! The networks of a service as its clients see them: internal ones, a removed one, and that of a client of a
 //! published port.
 
-use std::{
-    io::ErrorKind,
-    net::{SocketAddr, TcpStream},
-    time::Duration,
-};
+use std::{io::ErrorKind, net::SocketAddr, time::Duration};
 
 use overlay_tests::{
-    Service, Swarm, interrupt,
+    Service, interrupt,
     service::{BY_PACKETS, UdpTask, await_service, published},
     swarm::AGREED,
     traffic::{RequestKind, Target},
 };
 
 use crate::{
-    idleness::{connect_in, request},
+    idleness::{connect, request},
     scene::{
-        BLUE, OUTSIDE, addresses, assert_answered, client, three_hosts, three_hosts_with, web,
+        BLUE, OUTSIDE, addresses, assert_answered, client, from_outside, three_hosts,
+        three_hosts_with, web,
     },
 };
 
 const GREEN: &str = "green";
-
-fn from_outside(swarm: &Swarm, place: usize) -> Target {
-    let target = Target::http(swarm[OUTSIDE].namespace(), published(&swarm[place], 8080));
-    await_service(&target).expect("an answer");
-    target
-}
 
 #[test]
 fn a_service_of_an_internal_network_answers_at_its_published_port() {
@@ -40,7 +31,7 @@ fn a_service_of_an_internal_network_answers_at_its_published_port() {
     service.start_tasks(&[0, 1]).expect("tasks");
 
     for place in 0..3 {
-        from_outside(&swarm, place);
+        from_outside(&swarm, place, 8080);
         for address in addresses(&swarm, place) {
             let to = SocketAddr::new(address, 8080);
             assert_answered(&Target::http(swarm[OUTSIDE].namespace(), to), 2);
@@ -49,11 +40,11 @@ fn a_service_of_an_internal_network_answers_at_its_published_port() {
     // Tasks on an internal network cannot connect to the outside.
     let task = UdpTask::start(&swarm, 2, GREEN, service.name(), "curious").expect("a task");
     let to = published(&swarm[OUTSIDE], 80);
-    let begun = task
+    let refused = task
         .container
         .namespace()
-        .run(|| TcpStream::connect(to).map(drop));
-    let refused = begun.expect("a namespace").expect_err("no way out");
+        .connect(to, AGREED)
+        .expect_err("no way out");
     assert_eq!(refused.kind(), ErrorKind::NetworkUnreachable);
 }
 
@@ -89,21 +80,18 @@ fn connections_from_outside_outlast_the_network_that_they_lead_to() {
     let options = ["--network", GREEN, "--publish", "8080:80", "--drain", "20s"];
     let service = web(&swarm, &options, &[0, 1]);
     for place in 0..3 {
-        from_outside(&swarm, place);
+        from_outside(&swarm, place, 8080);
     }
     let outside = swarm[OUTSIDE].namespace();
-    let connect = |place: usize| connect_in(outside, published(&swarm[place], 8080));
-    let mut lasting: Vec<_> = [0, 0, 0, 1, 1, 1, 2, 2, 2].map(connect).into();
+    let open = |place: usize| connect(outside, published(&swarm[place], 8080));
+    let mut lasting: Vec<_> = [0, 0, 0, 1, 1, 1, 2, 2, 2].map(open).into();
 
     service
         .update(&["--network-rm", BLUE])
         .expect("service update");
     for _ in 0..5 {
         interrupt::pause(Duration::from_secs(1)).expect("no interruption");
-        for stream in &mut lasting {
-            let answer = request(stream).expect("an answer by an old connection");
-            assert!(answer.contains(" 200 "), "{answer}");
-        }
+        lasting.iter_mut().for_each(request);
     }
 }
 

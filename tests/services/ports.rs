@@ -1,27 +1,23 @@
 //! Published ports: conflicts, and which service gets a connection.
 
-use std::{
-    net::{Ipv4Addr, TcpListener, UdpSocket},
-    time::Duration,
-};
+use std::time::Duration;
 
 use overlay_tests::{
-    Binaries, Container, Host, Service, Session, StaticConfig, Underlay, Wiring, interrupt,
+    Service, eventually,
     service::{UdpTask, await_service, published, refusal},
-    static_config::{Network, Node},
-    traffic::{RequestKind, Target, UdpServer},
+    traffic::{RequestKind, Target},
+    words,
 };
 
-use crate::scene::{BLUE, OUTSIDE, three_hosts, web};
+use crate::scene::{BLUE, OUTSIDE, from_outside, three_hosts, web};
 
 #[test]
 fn a_port_in_use_is_refused_with_its_holder() {
     let swarm = three_hosts();
-    let held = swarm[1].namespace().run(|| {
-        let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080));
-        listener.expect("a free port")
-    });
-    let held = held.expect("the host's namespace");
+    let held = swarm[1]
+        .namespace()
+        .listen("0.0.0.0:8080")
+        .expect("a free port");
     let run = [
         "run",
         "--network",
@@ -48,7 +44,7 @@ fn a_port_in_use_is_refused_with_its_holder() {
         let detail = ports.and_then(|check| check["detail"].as_str());
         detail.is_some_and(|detail| detail.contains(name.trim()))
     };
-    assert!(interrupt::wait_until(Duration::from_secs(10), is_reported).expect("not interrupted"));
+    eventually(Duration::from_secs(10), "is reported", is_reported);
     drop(held);
 }
 
@@ -73,16 +69,9 @@ fn a_port_that_another_service_has_is_refused_with_its_name() {
         assert!(refused.contains(wrong), "{wrong}: {refused}");
     }
     swarm[0]
-        .overlay(&[
-            "service",
-            "create",
-            "--name",
-            "other",
-            "--network",
-            BLUE,
-            "--publish",
-            "8080:80/udp",
-        ])
+        .overlay(&words(&format!(
+            "service create --name other --network {BLUE} --publish 8080:80/udp"
+        )))
         .expect("another protocol is another port");
 }
 
@@ -107,8 +96,7 @@ fn a_port_that_nobody_chose_is_one_from_30000_on() {
         assert!(listed.contains(port), "no {port} in {listed}");
     }
     for port in [30_000, 8000] {
-        let target = Target::http(swarm[OUTSIDE].namespace(), published(&swarm[0], port));
-        await_service(&target).expect("an answer");
+        from_outside(&swarm, 0, port);
     }
     service.update(&["--publish-rm", "80"]).expect("an update");
     let listed = ports();
@@ -140,71 +128,6 @@ fn one_port_leads_to_one_service_by_tcp_and_to_another_by_udp() {
             assert_eq!(record.answers().get(server), Some(&5), "{record:?}");
         }
     }
-}
-
-/// Networks of one swarm never overlap, but those of a configuration file may.
-fn tenants(underlay: &Underlay) -> StaticConfig {
-    let blocks = ["10.1.1.0/24"];
-    let subnets = ["10.1.0.0/16"];
-    let node = Node::on(&underlay.machines()[0])
-        .blocks("left", &blocks)
-        .blocks("right", &blocks);
-    let networks = vec![
-        Network::new("left", 4096, &subnets),
-        Network::new("right", 4097, &subnets),
-    ];
-    StaticConfig::new(vec![node], networks)
-}
-
-/// Both use the same address, source port and outside server at the same time, and each gets its own replies.
-#[test]
-fn two_tenants_with_one_address_are_outside_at_once() {
-    let session = Session::for_test().expect("a session");
-    let underlay = Underlay::build(&session, "u", &["a", "x"], Wiring::direct());
-    let underlay = underlay.expect("an underlay");
-    let [a, x] = underlay.machines() else {
-        panic!("two machines");
-    };
-    let binaries = Binaries::find().expect("programs");
-    let host = Host::start(&session, "host", a, &tenants(&underlay), &binaries);
-    let host = host.expect("a host");
-    let server = UdpServer::start(&x.namespace, 5300, "outside").expect("a server");
-    let to = (x.address(), 5300);
-    let open = |network: &str| {
-        let tenant = Container::new(&session, network).expect("a container");
-        let options = ["--ip", "10.1.1.9"];
-        tenant.attach(&host, network, &options).expect("attach");
-        let socket = tenant.namespace().run(|| {
-            let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 40_000))?;
-            socket.set_read_timeout(Some(Duration::from_secs(2)))?;
-            socket.connect(to)?;
-            Ok::<_, std::io::Error>(socket)
-        });
-        (tenant, socket.expect("a namespace").expect("a socket"))
-    };
-    let (_left, of_left) = open("left");
-    let (_right, of_right) = open("right");
-
-    for number in 0..100u8 {
-        let questions = [
-            (&of_left, [b'l', 0, 0, number]),
-            (&of_right, [b'r', 0, 0, number]),
-        ];
-        for (socket, question) in questions {
-            socket.send(&question).expect("a question");
-        }
-        for (socket, question) in questions {
-            let mut answer = [0; 64];
-            let length = socket.recv(&mut answer).expect("an answer");
-            assert_eq!(answer[..4], question, "{:?}", &answer[..length]);
-        }
-    }
-    let seen = server.clients();
-    assert_eq!(seen.len(), 200);
-    assert!(
-        seen.iter().all(|client| client.ip() == a.address()),
-        "masqueraded: {seen:?}"
-    );
 }
 
 #[test]

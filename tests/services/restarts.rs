@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use overlay_tests::{
-    Host, Service, Swarm, interrupt,
+    Host, Service, Swarm, eventually, interrupt,
     process::{self, Daemon},
     service::{BY_PACKETS, await_service, bring_back, cut_off, published, resolve},
     traffic::{Load, Target},
@@ -13,24 +13,17 @@ use overlay_tests::{
 use crate::{
     idleness::{connect, request},
     scene::{
-        BLUE, OUTSIDE, assert_answered, client, targets_with_short_timeout, three_hosts,
-        three_hosts_with, vip_target, web,
+        BLUE, OUTSIDE, assert_answered, client, from_outside, pause, targets_with_short_timeout,
+        three_hosts, three_hosts_with, vip_target, web,
     },
 };
 
 /// How long an agent may take to answer again.
 const BACK: Duration = Duration::from_secs(20);
 
-fn pause(time: Duration) {
-    interrupt::pause(time).expect("no interruption");
-}
-
 /// A host's agent, started a second time. Dropping it stops it.
 fn start_again(host: &Host) -> Daemon {
-    let mut command = host.namespace().command(&host.binaries().agent);
-    command.arg("--config").arg(host.config_file());
-    command.arg("--data-dir").arg(host.data_dir());
-    command.arg("--run-dir").arg(host.run_dir());
+    let mut command = host.agent_command();
     let name = format!("second agent of host {}", host.name());
     let agent = Daemon::start(&name, &mut command, &host.log_file()).expect("an agent");
     let api = host.api();
@@ -42,7 +35,7 @@ fn start_again(host: &Host) -> Daemon {
 /// Kills the agent and waits for its end. Its parent does not notice the end yet.
 fn kill(agent: u32) {
     process::signal(agent, Signal::SIGKILL).expect("a kill");
-    let gone = interrupt::wait_until(BACK, || {
+    eventually(BACK, format!("{agent} does not die"), || {
         let stat = std::fs::read_to_string(format!("/proc/{agent}/stat"));
         let state = stat.unwrap_or_default();
         let state = state.rsplit_once(") ").map_or("", |(_name, rest)| rest);
@@ -50,14 +43,12 @@ fn kill(agent: u32) {
         let threads = threads.map_or(0, Iterator::count);
         threads == 0 || threads == 1 && state.starts_with('Z')
     });
-    assert!(gone.expect("no interruption"), "{agent} does not die");
 }
 
 fn loads(swarm: &Swarm, service: &Service<'_>) -> Vec<(&'static str, Load)> {
     let (client, _) = client(swarm, 0);
     let inside = vip_target(service, &client, 0);
-    let outside = Target::http(swarm[OUTSIDE].namespace(), published(&swarm[0], 8080));
-    await_service(&outside).expect("an answer");
+    let outside = from_outside(swarm, 0, 8080);
     let load = |target: &Target| target.load(3, Duration::from_millis(2));
     vec![("VIP", load(&inside)), ("published port", load(&outside))]
 }
@@ -134,7 +125,7 @@ fn stays_away(lines: &str) {
         await_service(target).expect("an answer");
     }
     let vip = service.vip(0, BLUE).expect("a VIP");
-    let mut lasting: Vec<_> = (0..12).map(|_| connect(&client, vip)).collect();
+    let mut lasting: Vec<_> = (0..12).map(|_| connect(client.namespace(), vip)).collect();
     let loads = [
         ("VIP", &inside),
         ("the task's address", &direct),
@@ -147,17 +138,11 @@ fn stays_away(lines: &str) {
 
     kill(swarm[1].agent_pid().expect("an agent"));
     pause(Duration::from_secs(30));
-    for stream in &mut lasting {
-        let answer = request(stream).expect("an answer by an old connection");
-        assert!(answer.contains(" 200 "), "{answer}");
-    }
+    lasting.iter_mut().for_each(request);
     let _second = start_again(&swarm[1]);
     pause(Duration::from_secs(12));
 
-    for stream in &mut lasting {
-        let answer = request(stream).expect("an answer by an old connection");
-        assert!(answer.contains(" 200 "), "{answer}");
-    }
+    lasting.iter_mut().for_each(request);
     assert_faultless(loads.into(), begun);
     service.await_running(3).expect("three tasks");
 }
@@ -199,16 +184,8 @@ fn a_host_that_dies_after_its_agent_is_missed_as_soon_as_any() {
 #[test]
 fn agents_may_be_stopped_and_started_in_any_order() {
     let mut swarm = three_hosts();
-    let mut tasks = Vec::new();
+    let tasks = web(&swarm, &["--publish", "8080:80"], &[0, 1, 2]).into_tasks();
     let mut order = Vec::new();
-    {
-        let mut service = web(&swarm, &["--publish", "8080:80"], &[]);
-        for place in 0..3 {
-            service.start_task(place).expect("a task");
-        }
-        service.await_running(3).expect("three tasks");
-        tasks.extend(service.into_tasks());
-    }
     for one in 0..3 {
         for other in (0..3).filter(|other| *other != one) {
             order.push([one, other, 3 - one - other]);
@@ -223,15 +200,15 @@ fn agents_may_be_stopped_and_started_in_any_order() {
         }
         for place in 0..3 {
             let target = Target::http(swarm[OUTSIDE].namespace(), published(&swarm[place], 8080));
-            let all = interrupt::wait_until(BACK, || {
-                let record = target.request_many(30);
-                record.is_ok_and(|record| {
-                    record.failures().count() == 0 && record.answers().len() == tasks.len()
-                })
-            });
-            assert!(
-                all.expect("no interruption"),
-                "stopped {stops:?}, started {starts:?}, asked {place}"
+            eventually(
+                BACK,
+                format!("stopped {stops:?}, started {starts:?}, asked {place}"),
+                || {
+                    let record = target.request_many(30);
+                    record.is_ok_and(|record| {
+                        record.failures().count() == 0 && record.answers().len() == tasks.len()
+                    })
+                },
             );
         }
     }
@@ -250,14 +227,10 @@ fn a_network_that_falls_apart_goes_on_in_parts_and_grows_together() {
         assert_answered(target, 2);
     }
     // The other part of the network works too.
-    let isolated = {
-        let (client, _) = swarm
-            .guest(2, crate::scene::BLUE, "lonely")
-            .expect("a client");
-        Target {
-            from: client.namespace().clone(),
-            ..inside.clone()
-        }
+    let (lonely, _) = swarm.guest(2, BLUE, "lonely").expect("a client");
+    let isolated = Target {
+        from: lonely.namespace().clone(),
+        ..inside.clone()
     };
     await_service(&isolated).expect("an answer");
     bring_back(&swarm, 2).expect("a way back");

@@ -3,11 +3,10 @@
 use std::{net::IpAddr, time::Duration};
 
 use overlay_tests::{
-    Binaries, Container, Service, Session, Swarm, Wiring,
+    Container, Service, Swarm, Wiring,
     container::Attached,
     service::{await_service, published},
     traffic::Target,
-    underlay::Families,
 };
 
 /// The usual network of the tasks.
@@ -24,15 +23,8 @@ pub(crate) fn three_hosts() -> Swarm {
 
 /// The same with further lines in every agent's configuration.
 pub(crate) fn three_hosts_with(lines: &str) -> Swarm {
-    let wiring = Wiring {
-        families: Families::Dual,
-        ..Wiring::default()
-    };
-    let session = Session::for_test().expect("a session");
-    let binaries = Binaries::find().expect("programs");
-    let names = ["a", "b", "c", "x"];
-    let swarm = Swarm::besides(session, wiring, &names, OUTSIDE, &binaries, lines);
-    let swarm = swarm.expect("a swarm");
+    let swarm =
+        Swarm::with(Wiring::dual(), &["a", "b", "c", "x"], OUTSIDE, lines).expect("a swarm");
     swarm.network(BLUE, &["--ipv6"]).expect("a network");
     swarm
 }
@@ -66,8 +58,7 @@ pub(crate) fn targets_with_short_timeout(
     client: &Container,
 ) -> [Target; 2] {
     let inside = vip_target(service, client, 0);
-    let outside = Target::http(swarm[OUTSIDE].namespace(), published(&swarm[0], 8080));
-    await_service(&outside).expect("an answer");
+    let outside = from_outside(swarm, 0, 8080);
     [inside, outside].map(|target| Target {
         timeout: Duration::from_millis(500),
         ..target
@@ -83,8 +74,16 @@ pub(crate) fn assert_answered(target: &Target, tasks: usize) {
 
 /// A host's addresses on the underlay, IPv4 first.
 pub(crate) fn addresses(swarm: &Swarm, place: usize) -> Vec<IpAddr> {
-    let machine = swarm[place].machine();
-    let v4 = machine.v4.map(IpAddr::from);
-    let v6 = machine.v6.map(IpAddr::from);
-    v4.into_iter().chain(v6).collect()
+    swarm[place].machine().addresses()
+}
+
+/// Requests from outside to a port of a host, after the first one was answered.
+pub(crate) fn from_outside(swarm: &Swarm, place: usize, port: u16) -> Target {
+    let target = Target::http(swarm[OUTSIDE].namespace(), published(&swarm[place], port));
+    await_service(&target).expect("an answer");
+    target
+}
+
+pub(crate) fn pause(time: Duration) {
+    overlay_tests::interrupt::pause(time).expect("no interruption");
 }

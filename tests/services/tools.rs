@@ -8,7 +8,7 @@ use std::{
 use overlay_tests::{
     Nginx, Pair,
     cluster::BLUE,
-    interrupt,
+    eventually, interrupt,
     service::{PORT, await_service, resolve},
     traffic::{Outcome, RequestKind, Target, UdpServer},
 };
@@ -69,10 +69,9 @@ fn a_killed_task_is_seen_at_once_and_an_interruption_is_measured() {
     assert_eq!(silent.outcome, Outcome::Silent, "{silent:?}");
 
     task.kill().expect("a kill");
-    let ended = interrupt::wait_until(Duration::from_secs(5), || {
+    eventually(Duration::from_secs(5), "nobody answers any more", || {
         target.request().is_ok_and(|attempt| !attempt.is_answered())
     });
-    assert!(ended.expect("no interruption"), "nobody answers any more");
     task.drain().expect("`overlay run` ends with its command");
 }
 

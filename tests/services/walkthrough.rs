@@ -4,25 +4,23 @@
 use std::collections::BTreeSet;
 
 use overlay_tests::{
-    Service, Swarm, interrupt,
-    service::{await_service, published},
-    swarm::{AGREED, Role, text},
+    Service, Swarm, eventually, interrupt,
+    service::await_service,
+    swarm::{AGREED, text},
     traffic::Target,
+    words,
 };
 
-use crate::scene::{BLUE, addresses, three_hosts};
-
-/// The host outside the swarm.
-const OUTSIDE: usize = 3;
+use crate::scene::{BLUE, OUTSIDE, addresses, from_outside, three_hosts};
 
 fn hosts() -> Swarm {
-    let swarm = Swarm::apart(&["manager", "worker-1", "worker-2", "browser"]).expect("hosts");
-    swarm.init(0).expect("swarm init");
-    for place in [1, 2] {
-        swarm.join(place, Role::Worker).expect("swarm join");
-    }
-    swarm.await_members(3).expect("members");
-    swarm
+    Swarm::with(
+        overlay_tests::Wiring::default(),
+        &["manager", "worker-1", "worker-2", "browser"],
+        OUTSIDE,
+        "",
+    )
+    .expect("a swarm")
 }
 
 /// Names of containers that `network inspect` lists on a host; empty if the host does not have the network.
@@ -49,8 +47,7 @@ fn await_containers(swarm: &Swarm, place: usize, network: &str, names: &[&str]) 
 /// Every task answers on the published port of every host.
 fn answers_everywhere(swarm: &Swarm, port: u16, tasks: usize) {
     for place in 0..3 {
-        let target = Target::http(swarm[OUTSIDE].namespace(), published(&swarm[place], port));
-        await_service(&target).expect("an answer");
+        let target = from_outside(swarm, place, port);
         let record = target.request_many(200).expect("requests");
         record.assert_answered();
         assert_eq!(
@@ -91,12 +88,7 @@ fn the_default_overlay_network() {
     let mut service = Service::create(
         &swarm,
         "my-nginx",
-        &[
-            "--publish",
-            "target=80,published=80",
-            "--network",
-            "nginx-net",
-        ],
+        &words("--publish target=80,published=80 --network nginx-net"),
     )
     .expect("service create");
     service.start_tasks(&[0, 0, 1, 1, 2]).expect("five tasks");
@@ -132,11 +124,10 @@ fn the_default_overlay_network() {
         service.task_mut(place).stop().expect("the task's end");
     }
     service.remove().expect("service rm");
-    let gone = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "unused networks go", || {
         let remove = ["network", "rm", "nginx-net", "nginx-net-2"];
         manager.overlay(&remove).is_ok()
     });
-    assert!(gone.expect("no interruption"), "unused networks go");
     let listing = manager.overlay(&["service", "ls"]).expect("service ls");
     assert!(!listing.contains("my-nginx"), "{listing}");
 }
@@ -150,12 +141,7 @@ fn a_user_defined_overlay_network() {
     let mut service = Service::create(
         &swarm,
         "my-nginx",
-        &[
-            "--network",
-            "my-overlay",
-            "--publish",
-            "published=8080,target=80",
-        ],
+        &words("--network my-overlay --publish published=8080,target=80"),
     )
     .expect("service create");
     service.start_tasks(&[1]).expect("a task");
@@ -168,10 +154,9 @@ fn a_user_defined_overlay_network() {
 
     service.task_mut(0).stop().expect("the task's end");
     service.remove().expect("service rm");
-    let gone = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "an unused network goes", || {
         manager.overlay(&["network", "rm", "my-overlay"]).is_ok()
     });
-    assert!(gone.expect("no interruption"), "an unused network goes");
 }
 
 /// The task's default route uses the first network, but published ports reach it through the other one.

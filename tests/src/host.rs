@@ -50,6 +50,11 @@ impl Host {
         Ok(host)
     }
 
+    /// [`Host::start`] with the programs under test.
+    pub fn for_test(session: &Session, machine: &Machine, config: &StaticConfig) -> Result<Self> {
+        Self::start(session, "host", machine, config, &Binaries::find()?)
+    }
+
     /// [`Host::start`] without starting the agent.
     pub fn prepare(
         session: &Session,
@@ -125,15 +130,17 @@ impl Host {
         if self.agent.is_some() {
             bail!("the agent on host {} is already running", self.name());
         }
+        let name = format!("agent of host {}", self.name());
+        Daemon::start(&name, &mut self.agent_command(), &self.log_file())
+    }
+
+    /// `overlay-agent` with this host's files, in its namespace.
+    pub fn agent_command(&self) -> Command {
         let mut command = self.machine.namespace.command(&self.binaries.agent);
         command.arg("--config").arg(self.config_file());
         command.arg("--data-dir").arg(self.data_dir());
         command.arg("--run-dir").arg(self.run_dir());
-        Daemon::start(
-            &format!("agent of host {}", self.name()),
-            &mut command,
-            &self.log_file(),
-        )
+        command
     }
 
     fn await_agent(&mut self, mut agent: Daemon) -> Result<()> {
@@ -273,6 +280,11 @@ impl Host {
             .with_context(|| format!("reading the JSON of `overlay {}`", arguments.join(" ")))
     }
 
+    /// What the command line prints, whether it fails or not.
+    pub fn output(&self, arguments: &[&str]) -> Result<String> {
+        Ok(process::capture(&mut self.cli(arguments))?.stdout)
+    }
+
     /// The checks of `doctor` that have not passed, a line each.
     pub fn findings(&self, options: &[&str]) -> Result<Vec<String>> {
         let report = process::capture(self.cli(&["--format=json", "doctor"]).args(options))?;
@@ -295,11 +307,7 @@ impl Host {
 
     /// Runs `overlay-agent uninstall`; the agent must not be running.
     pub fn uninstall(&self) -> Result<String> {
-        let mut command = self.machine.namespace.command(&self.binaries.agent);
-        command.arg("--config").arg(self.config_file());
-        command.arg("--data-dir").arg(self.data_dir());
-        command.arg("--run-dir").arg(self.run_dir());
-        process::run(command.arg("uninstall"))
+        process::run(self.agent_command().arg("uninstall"))
     }
 
     pub fn log_tail(&self) -> String {

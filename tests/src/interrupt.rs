@@ -89,6 +89,16 @@ pub fn wait_until(limit: Duration, ready: impl FnMut() -> bool) -> Result<bool, 
     repeat(limit, LONGEST_PAUSE, ready)
 }
 
+/// [`wait_until`] as an assertion of a test.
+///
+/// # Panics
+/// With the text `what` after `limit`, and at an interruption.
+#[track_caller]
+pub fn eventually(limit: Duration, what: impl fmt::Display, ready: impl FnMut() -> bool) {
+    let is_ready = wait_until(limit, ready).unwrap_or(false);
+    assert!(is_ready, "timed out after {limit:?}: {what}");
+}
+
 /// As [`wait_until`] with short pauses, for measurements of how long something takes.
 pub fn poll_until(limit: Duration, ready: impl FnMut() -> bool) -> Result<bool, Interrupted> {
     repeat(limit, POLL_INTERVAL, ready)

@@ -2,13 +2,13 @@
 
 use std::{
     io::{Read as _, Write as _},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::{Namespace, interrupt, process};
+use crate::{Namespace, interrupt, process, traffic::any};
 
 const SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11)), 53);
 
@@ -33,21 +33,14 @@ pub fn query_at(
     query.extend(name.as_bytes());
     query.extend([0, 0, 1, 0, 1]);
     if !is_tcp {
-        let any: IpAddr = if server.is_ipv4() {
-            Ipv4Addr::UNSPECIFIED.into()
-        } else {
-            Ipv6Addr::UNSPECIFIED.into()
-        };
-        let socket = from.run(|| UdpSocket::bind((any, 0)))??;
-        socket.set_read_timeout(Some(TIMEOUT))?;
+        let socket = from.udp(any(server.ip(), 0), TIMEOUT)?;
         socket.send_to(&query, server)?;
         let mut answer = vec![0; 512];
         let (length, from) = socket.recv_from(&mut answer).context("the answer")?;
         answer.truncate(length);
         return Ok((answer, from));
     }
-    let mut stream = from.run(|| TcpStream::connect_timeout(&server, TIMEOUT))??;
-    stream.set_read_timeout(Some(TIMEOUT))?;
+    let mut stream = from.connect(server, TIMEOUT)?;
     stream.write_all(&u16::try_from(query.len())?.to_be_bytes())?;
     stream.write_all(&query)?;
     let mut length = [0; 2];

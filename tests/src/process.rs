@@ -266,3 +266,8 @@ pub fn tail(path: &Path, lines: usize) -> String {
 pub fn report_failure(what: &str, error: &anyhow::Error) {
     drop(writeln!(std::io::stderr(), "testbed: {what}: {error:#}"));
 }
+
+/// The arguments of a command line without quotes.
+pub fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}

@@ -154,8 +154,7 @@ impl UdpTask {
         service: &str,
         name: &str,
     ) -> Result<Self> {
-        let container = Container::new(swarm.session(), name)?;
-        container.attach(&swarm[place], network, &["--service", service])?;
+        let (container, _) = swarm.guest_with(place, network, name, &["--service", service])?;
         let server = UdpServer::start(container.namespace(), PORT, name)?;
         Ok(Self { container, server })
     }

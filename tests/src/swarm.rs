@@ -60,18 +60,30 @@ impl Swarm {
         binaries: &Binaries,
         lines: &str,
     ) -> Result<Self> {
-        let underlay = Underlay::build(&session, "u", names, wiring)?;
-        let mut swarm = Self {
-            hosts: Vec::new(),
-            underlay,
-            session,
-        };
-        for machine in swarm.underlay.machines() {
-            let host = Host::of_swarm(&swarm.session, "host", machine, binaries, lines)?;
-            swarm.hosts.push(host);
-        }
+        let mut swarm = Self::prepare(session, wiring, names, binaries, lines)?;
         Host::start_agents(&mut swarm.hosts)?;
         Ok(swarm)
+    }
+
+    fn prepare(
+        session: Session,
+        wiring: Wiring,
+        names: &[&str],
+        binaries: &Binaries,
+        lines: &str,
+    ) -> Result<Self> {
+        let underlay = Underlay::build(&session, "u", names, wiring)?;
+        let host = |machine| Host::of_swarm(&session, "host", machine, binaries, lines);
+        let hosts = underlay
+            .machines()
+            .iter()
+            .map(host)
+            .collect::<Result<_>>()?;
+        Ok(Self {
+            hosts,
+            underlay,
+            session,
+        })
     }
 
     /// The first host creates the cluster, and the others join: `managers` of them are managers, the rest workers.
@@ -111,8 +123,20 @@ impl Swarm {
         Self::apart_in(session, wiring, names, binaries, lines)?.joined(managers)
     }
 
-    /// The first `members` hosts form a cluster with one manager; the others stay outside. In a given session, with
-    /// further lines in every agent's configuration.
+    /// The first `members` hosts form a cluster with one manager. The others stay outside, and their agents are not
+    /// started. `lines` are added to every agent's configuration.
+    pub fn with(wiring: Wiring, names: &[&str], members: usize, lines: &str) -> Result<Self> {
+        Self::besides(
+            Session::for_test()?,
+            wiring,
+            names,
+            members,
+            &Binaries::find()?,
+            lines,
+        )
+    }
+
+    /// [`Swarm::with`] with given programs, in a given session.
     pub fn besides(
         session: Session,
         wiring: Wiring,
@@ -121,7 +145,8 @@ impl Swarm {
         binaries: &Binaries,
         lines: &str,
     ) -> Result<Self> {
-        let swarm = Self::apart_in(session, wiring, names, binaries, lines)?;
+        let mut swarm = Self::prepare(session, wiring, names, binaries, lines)?;
+        Host::start_agents(&mut swarm.hosts[..members])?;
         swarm.init(0)?;
         for place in 1..members {
             swarm.join(place, Role::Worker)?;
@@ -236,8 +261,19 @@ impl Swarm {
 
     /// Creates a container and attaches it.
     pub fn guest(&self, place: usize, network: &str, name: &str) -> Result<(Container, Attached)> {
+        self.guest_with(place, network, name, &[])
+    }
+
+    /// The same with further options of `attach`.
+    pub fn guest_with(
+        &self,
+        place: usize,
+        network: &str,
+        name: &str,
+        options: &[&str],
+    ) -> Result<(Container, Attached)> {
         let container = Container::new(&self.session, name)?;
-        let eth0 = container.attach(&self.hosts[place], network, &[])?;
+        let eth0 = container.attach(&self.hosts[place], network, options)?;
         Ok((container, eth0))
     }
 

@@ -83,6 +83,14 @@ impl Wiring {
         }
     }
 
+    /// Both families on a switch.
+    pub fn dual() -> Self {
+        Self {
+            families: Families::Dual,
+            ..Self::default()
+        }
+    }
+
     /// For measurements: the underlay itself costs as little as possible.
     #[must_use]
     pub fn at_full_speed(self) -> Self {
@@ -109,6 +117,12 @@ pub struct Machine {
 }
 
 impl Machine {
+    /// Its addresses, IPv4 first.
+    pub fn addresses(&self) -> Vec<IpAddr> {
+        let v4 = self.v4.map(IpAddr::from).into_iter();
+        v4.chain(self.v6.map(IpAddr::from)).collect()
+    }
+
     /// The address by which other hosts reach it: IPv4 if it has both.
     pub fn address(&self) -> IpAddr {
         match (self.v4, self.v6) {
@@ -129,6 +143,13 @@ pub struct Underlay {
 }
 
 impl Underlay {
+    /// An underlay in the session of the running test.
+    pub fn for_test(names: &[&str], wiring: Wiring) -> Result<(Session, Self)> {
+        let session = Session::for_test()?;
+        let underlay = Self::build(&session, "u", names, wiring)?;
+        Ok((session, underlay))
+    }
+
     /// Creates namespaces `<label>-<name>` for `names` and connects them.
     pub fn build(session: &Session, label: &str, names: &[&str], wiring: Wiring) -> Result<Self> {
         ensure!(

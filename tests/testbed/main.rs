@@ -7,7 +7,7 @@ use std::{
 };
 
 use overlay_tests::{
-    KernelHost, Session, Underlay, Wiring, interrupt,
+    KernelHost, Session, Underlay, Wiring, eventually,
     kernel_vxlan::{KernelContainer, KernelNetwork},
     namespace, session,
     traffic::{Flood, Iperf, PingCount, ping, sweep},
@@ -120,7 +120,7 @@ fn a_flood_counts_what_is_lost_while_the_receiver_is_deaf() {
             .ip(&[format!("address add {address}/{prefix} dev eth0 nodad")])
             .expect("hearing again");
         let answers = || ping(&a.namespace, address, 1).is_ok_and(PingCount::is_complete);
-        assert!(interrupt::wait_until(TIMEOUT, answers).expect("not interrupted"));
+        eventually(TIMEOUT, "answers", answers);
         let flood = Flood::start(&a.namespace, address, Duration::from_millis(5)).expect("a flood");
         std::thread::sleep(Duration::from_millis(100));
         let well = flood.stop().expect("counts");
@@ -146,7 +146,7 @@ fn a_session_takes_processes_and_namespaces_with_it() {
         .expect("a process");
     let name = [namespace.name().to_owned()];
     let inside = || namespace::processes_inside(&name).is_ok_and(|pids| pids == [sleeper.id()]);
-    assert!(interrupt::wait_until(TIMEOUT, inside).expect("not interrupted"));
+    eventually(TIMEOUT, "inside", inside);
     namespace.leave();
 
     drop(session);
@@ -176,7 +176,7 @@ fn a_dead_session_is_removed_by_the_next_one() {
     // A concurrent test's session may be the one that removes it.
     let gone =
         || namespace::list(&prefix).is_ok_and(|names| names.is_empty()) && !directory.exists();
-    assert!(interrupt::wait_until(TIMEOUT, gone).expect("not interrupted"));
+    eventually(TIMEOUT, "gone", gone);
     drop(session);
 }
 

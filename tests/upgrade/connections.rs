@@ -2,7 +2,7 @@
 //! Meanwhile, new ones are made.
 
 use std::{
-    io::{self, Read as _, Write as _},
+    io::{self, Write as _},
     net::{SocketAddr, TcpListener, TcpStream},
     sync::{
         Arc,
@@ -12,12 +12,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use overlay_tests::Namespace;
+use overlay_tests::{
+    Namespace,
+    traffic::{Connection, sockets::pass},
+};
 
 /// Time between two attempts to accept a connection.
 const POLL_INTERVAL: Duration = Duration::from_micros(100);
-
-const QUESTION: [u8; 64] = [b'?'; 64];
 
 /// After so many failures, nothing more is tried.
 const TOO_MANY: usize = 10;
@@ -34,13 +35,6 @@ pub(crate) struct Way {
     /// How long each step may take.
     pub(crate) timeout: Duration,
     pub(crate) servers: Vec<(Namespace, TcpListener)>,
-}
-
-/// Both ends of a connection.
-#[derive(Debug)]
-pub(crate) struct Connection {
-    client: TcpStream,
-    server: TcpStream,
 }
 
 /// What happened to the connections of one way.
@@ -69,26 +63,18 @@ impl Way {
 
     /// Accepts a client's connection and uses it once.
     pub(crate) fn complete(&self, client: TcpStream) -> io::Result<Connection> {
-        let connection = Connection {
-            server: self.accept()?,
-            client,
-        };
-        for stream in [&connection.client, &connection.server] {
-            stream.set_nonblocking(false)?;
-            stream.set_nodelay(true)?;
-            stream.set_read_timeout(Some(self.timeout))?;
-        }
-        connection.exchange()?;
-        Ok(connection)
+        client.set_read_timeout(Some(self.timeout))?;
+        let connection = Connection::of(client, self.accept()?)?;
+        exchange(&connection).map(|()| connection)
     }
 
-    fn accept(&self) -> io::Result<TcpStream> {
+    fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let begun = Instant::now();
         while begun.elapsed() < self.timeout {
             for (_, server) in &self.servers {
                 match server.accept() {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                    accepted => return accepted.map(|(stream, _)| stream),
+                    accepted => return accepted,
                 }
             }
             thread::sleep(POLL_INTERVAL);
@@ -97,16 +83,10 @@ impl Way {
     }
 }
 
-impl Connection {
-    pub(crate) fn exchange(&self) -> io::Result<()> {
-        let mut message = [0; QUESTION.len()];
-        (&self.client).write_all(&QUESTION)?;
-        (&self.server).read_exact(&mut message)?;
-        (&self.server).write_all(&message)?;
-        (&self.client).read_exact(&mut message)?;
-        assert_eq!(message, QUESTION, "another connection's answer");
-        Ok(())
-    }
+/// A request and its reply.
+pub(crate) fn exchange(connection: &Connection) -> io::Result<()> {
+    pass(&connection.client, &connection.server, 64)?;
+    pass(&connection.server, &connection.client, 64)
 }
 
 impl Connections {
@@ -141,14 +121,14 @@ fn hold(way: &Way, mut busy: Vec<Connection>, is_stopped: &AtomicBool) -> Report
     let mut report = Report::default();
     let idle = busy.split_off(busy.len() / 2);
     while !is_stopped.load(Ordering::Relaxed) && report.failures.len() < TOO_MANY {
-        busy.retain(|connection| report.note("a busy one", || connection.exchange()));
+        busy.retain(|connection| report.note("a busy one", || exchange(connection)));
         for _ in 0..NEW {
             let is_made = report.note("a new one", || way.connect().map(drop));
             report.new += usize::from(is_made);
         }
     }
     busy.extend(idle);
-    busy.retain(|connection| report.note("an idle one", || connection.exchange()));
+    busy.retain(|connection| report.note("an idle one", || exchange(connection)));
     report.kept = busy.len();
     report
 }

@@ -9,9 +9,8 @@ use std::{
 
 use nix::sys::resource::{Resource, setrlimit};
 use overlay_tests::{
-    Binaries, Container, Namespace, Session, Swarm, Wiring, interrupt,
+    Binaries, Namespace, Service, Session, Swarm, Wiring,
     service::{BY_PACKETS, PORT, published, resolve},
-    swarm::AGREED,
 };
 
 use crate::connections::{Connections, Way};
@@ -70,41 +69,28 @@ pub(crate) fn server(
     name: &str,
     options: &[&str],
 ) -> (IpAddr, (Namespace, TcpListener)) {
-    let container = Container::new(swarm.session(), name).expect("a container");
-    let attached = container.attach(&swarm[place], NETWORK, options);
-    let address = attached.expect("an interface").need_v4();
-    (
-        address.expect("an address").into(),
-        listen(container.namespace()),
-    )
+    let (container, eth0) = swarm
+        .guest_with(place, NETWORK, name, options)
+        .expect("a container");
+    (eth0.addresses()[0], listen(container.namespace()))
 }
 
 fn listen(namespace: &Namespace) -> (Namespace, TcpListener) {
-    let listen = || TcpListener::bind((std::net::Ipv4Addr::UNSPECIFIED, PORT));
-    let listener = namespace
-        .run(listen)
-        .expect("its namespace")
-        .expect("a server");
+    let listener = namespace.listen(("0.0.0.0", PORT)).expect("a server");
     listener.set_nonblocking(true).expect("a listener");
     (namespace.clone(), listener)
 }
 
 /// A service with a task on each member.
 fn service(swarm: &Swarm, name: &str, options: &[&str]) -> Vec<(Namespace, TcpListener)> {
-    let mut arguments = vec!["service", "create", "--name", name, "--network", NETWORK];
-    arguments.extend(options);
-    swarm[0].overlay(&arguments).expect("a service");
+    let options = [&["--network", NETWORK], options].concat();
+    let service = Service::create(swarm, name, &options).expect("a service");
     let task = |place| {
         let task = format!("{name}-{place}");
         server(swarm, place, &task, &["--service", name]).1
     };
     let tasks = (0..MEMBERS).map(task).collect();
-    let is_complete = interrupt::wait_until(AGREED, || {
-        let listing = swarm[0].overlay(&["service", "ps", name]);
-        let is_running = |line: &&str| line.contains("Running");
-        listing.is_ok_and(|listing| listing.lines().filter(is_running).count() == MEMBERS)
-    });
-    assert!(is_complete.expect("no interruption"), "no tasks of {name}");
+    service.await_running(MEMBERS).expect("its tasks");
     tasks
 }
 

@@ -13,7 +13,7 @@ mod writer;
 use std::{net::IpAddr, time::Duration};
 
 use overlay_tests::{
-    Binaries, Container, Service, Session, Swarm, Wiring, interrupt,
+    Binaries, Container, Service, Session, Swarm, Wiring, eventually, interrupt,
     swarm::{AGREED, Role, await_reply},
     traffic::{Flood, ping},
 };
@@ -185,11 +185,10 @@ fn a_worker_learns_what_its_earlier_release_has_ignored() {
         .restart_with(&Binaries::find().expect("this release"))
         .expect("it starts");
 
-    let is_closed = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "is closed", || {
         let explained = swarm[1].overlay(&["explain", "192.0.2.9", "192.0.2.2:8080"]);
         explained.is_err_and(|error| format!("{error:#}").contains("client-not-allowed"))
     });
-    assert!(is_closed.expect("no interruption"));
 }
 
 #[test]

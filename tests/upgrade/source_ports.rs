@@ -4,12 +4,11 @@
 use std::{io, net::SocketAddr, time::Duration};
 
 use overlay_tests::{
-    Binaries, Service, Session, Swarm, Wiring, interrupt, service::PORT, swarm::AGREED,
-    traffic::connect_from,
+    Binaries, Service, Session, Swarm, Wiring, eventually, service::PORT, swarm::AGREED,
 };
 
 use crate::{
-    connections::Way,
+    connections::{Way, exchange},
     load::{NETWORK, server},
 };
 
@@ -32,12 +31,8 @@ fn a_connection_with_a_changed_source_port_ends_only_at_a_downgrade_to_0_1_0() {
         to: SocketAddr::new(service.vip(0, NETWORK).expect("a VIP").ip(), PORT),
         timeout: Duration::from_secs(8),
     };
-    let connect = |port| {
-        let connect = || way.complete(connect_from(port, way.to, way.timeout)?);
-        way.client.run(connect).expect("the client's namespace")
-    };
-    let is_served = interrupt::wait_until(AGREED, || connect(0).is_ok());
-    assert!(is_served.expect("no interruption"));
+    let connect = |port| way.complete(way.client.connect_from(port, way.to, way.timeout)?);
+    eventually(AGREED, "is served", || connect(0).is_ok());
     let old = connect(20_000).expect("a connection");
 
     swarm[0].write_swarm_config("").expect("the defaults");
@@ -47,13 +42,13 @@ fn a_connection_with_a_changed_source_port_ends_only_at_a_downgrade_to_0_1_0() {
         .expect("it starts");
     let same_port = connect(20_000).expect("a connection from the same port");
     let other_port = connect(20_001).expect("a connection from another port");
-    old.exchange().expect("the old one after the upgrade");
+    exchange(&old).expect("the old one after the upgrade");
 
     swarm.host_mut(0).restart_with(&former).expect("it starts");
-    old.exchange().expect("the old one after the downgrade");
-    other_port.exchange().expect("the one from another port");
+    exchange(&old).expect("the old one after the downgrade");
+    exchange(&other_port).expect("the one from another port");
     // Last, because 0.1.0 starts with empty maps, and gives this one the replies to the old one.
-    let exchanged = same_port.exchange().map_err(|error| error.kind());
+    let exchanged = exchange(&same_port).map_err(|error| error.kind());
     assert_eq!(
         exchanged.err(),
         (!changes_ports).then_some(io::ErrorKind::WouldBlock)

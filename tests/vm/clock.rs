@@ -2,7 +2,7 @@
 
 use std::{path::Path, process::Command, time::Duration};
 
-use overlay_tests::{Swarm, interrupt, process, swarm::await_reply};
+use overlay_tests::{Swarm, eventually, process, swarm::await_reply};
 
 /// How long an emulated swarm may take to recover.
 const RECOVERY: Duration = Duration::from_mins(4);
@@ -36,13 +36,13 @@ fn a_swarm_that_was_off_for_a_year_comes_back_by_itself() {
             let networks = swarm[0].overlay(&["network", "ls"]);
             swarm.network("blue", &[]).is_ok() || networks.is_ok_and(|all| all.contains("blue"))
         };
-        assert!(interrupt::wait_until(RECOVERY, is_made).expect("no interruption"));
+        eventually(RECOVERY, "is made", is_made);
         let mut found = None;
         let is_there = || {
             found = swarm.guest(managers, "blue", "two").ok();
             found.is_some()
         };
-        assert!(interrupt::wait_until(RECOVERY, is_there).expect("no interruption"));
+        eventually(RECOVERY, "is there", is_there);
         let (_two, eth0) = found.expect("a container");
         let (one, _) = swarm.guest(0, "blue", "one").expect("a container");
         let to = eth0.need_v4().expect("an address").into();

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use overlay_tests::{
-    Binaries, Container, Namespace, Session, Swarm, Wiring, interrupt,
+    Binaries, Container, Namespace, Session, Swarm, Wiring, eventually,
     service::resolve,
     swarm::await_reply,
     traffic::{Exchange, ping},
@@ -83,16 +83,12 @@ impl Scene {
             vip,
         };
         let answers = || scene.exchange().tcp_by(vip, &[1]).is_ok();
-        assert!(interrupt::wait_until(TIMEOUT, answers).expect("no interruption"));
+        eventually(TIMEOUT, "answers", answers);
         scene
     }
 
     fn exchange(&self) -> Exchange<'_> {
-        Exchange {
-            client: self.client.namespace(),
-            server: self.task.namespace(),
-            address: self.address,
-        }
+        Exchange::new(self.client.namespace(), self.task.namespace(), self.address)
     }
 }
 

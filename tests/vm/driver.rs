@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use overlay_tests::{
-    Binaries, Counters, Session, Swarm, Wiring,
+    Counters, Swarm, Wiring,
     service::{Service, UdpTask, await_service},
     traffic::{RequestKind, Target},
 };
@@ -19,11 +19,8 @@ fn the_cards_driver_sends_clients_packets_to_other_nodes() {
         cards: true,
         ..Wiring::default()
     };
-    let session = Session::for_test().expect("a session");
-    let binaries = Binaries::find().expect("programs");
-    let names = ["a", "b", "x"];
-    let lines = "services: {xdp: auto}\n";
-    let swarm = Swarm::besides(session, wiring, &names, 2, &binaries, lines).expect("a swarm");
+    let swarm =
+        Swarm::with(wiring, &["a", "b", "x"], 2, "services: {xdp: auto}\n").expect("a swarm");
     swarm.network("blue", &[]).expect("a network");
     let options = ["--network", "blue", "--publish", "5353:80/udp"];
     let service = Service::create(&swarm, "echo", &options).expect("a service");

@@ -1,6 +1,6 @@
 //! Hosts that protect all their traffic with `IPsec` of their own.
 
-use overlay_tests::{Pair, esp, interrupt};
+use overlay_tests::{Pair, esp, eventually};
 
 use super::{
     TIMEOUT, exchange_messages,
@@ -17,7 +17,7 @@ pub(crate) fn the_hosts_own_ipsec_carries_a_plain_network(pair: &Pair) {
             host.status()
                 .is_ok_and(|status| status["encap"] == "device")
         };
-        assert!(interrupt::wait_until(TIMEOUT, is_noticed).expect("not interrupted"));
+        eventually(TIMEOUT, "is noticed", is_noticed);
     }
 
     // The containers still have the MTU from before, and send packets of that size.

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use nix::sys::utsname::uname;
-use overlay_tests::{Binaries, Host, Session, Underlay, Wiring, cluster, link, process};
+use overlay_tests::{Binaries, Host, Underlay, Wiring, cluster, link, process};
 
 use crate::record::{self, Kernel};
 
@@ -77,9 +77,8 @@ fn a_kernel_that_is_too_old_is_refused_with_the_reason() {
         // All other tests run an agent on this kernel.
         return;
     }
-    let session = Session::for_test().expect("a session");
-    let underlay = Underlay::build(&session, "u", &["a", "b"], Wiring::direct());
-    let underlay = underlay.expect("an underlay");
+    let (session, underlay) =
+        Underlay::for_test(&["a", "b"], Wiring::direct()).expect("an underlay");
     let config = cluster::config(underlay.machines());
     let binaries = Binaries::find().expect("binaries");
     let machine = &underlay.machines()[0];

@@ -18,7 +18,7 @@ use std::{fs, time::Duration};
 
 use overlay_common::abi;
 use overlay_tests::{
-    Binaries, Counters, Host, Pair, Session, Underlay, Wiring, cluster, interrupt, link, names,
+    Binaries, Counters, Host, Pair, Underlay, Wiring, cluster, eventually, link, names,
     static_config::{Attach, Encap, Interfaces},
     traffic::{Exchange, Flood},
 };
@@ -36,11 +36,7 @@ const INTERVAL: Duration = Duration::from_millis(20);
 fn exchange_messages(pair: &Pair) {
     pair.check_reach().expect("it reaches");
     for address in pair.targets() {
-        let exchange = Exchange {
-            client: pair.one.namespace(),
-            server: pair.two.namespace(),
-            address,
-        };
+        let exchange = Exchange::new(pair.one.namespace(), pair.two.namespace(), address);
         exchange.tcp(&[1, 1000, 300_000]).expect("TCP");
         exchange.udp(&[1, 1000]).expect("UDP");
     }
@@ -167,7 +163,7 @@ fn a_removed_program_comes_back_with_an_audit(pair: &Pair) {
     remove_from_underlay(&pair.a);
     // The doctor fails if it finds a problem.
     let is_found = || pair.a.overlay(&["doctor"]).is_err();
-    assert!(interrupt::wait_until(TIMEOUT, is_found).expect("not interrupted"));
+    eventually(TIMEOUT, "is found", is_found);
 
     let report = pair.a.overlay_json(&["audit"]).expect("an audit");
 
@@ -209,9 +205,8 @@ fn what_the_kernel_lacks_is_refused_where_it_was_asked_for() {
         // All other tests attach their programs this way.
         return;
     }
-    let session = Session::for_test().expect("a session");
-    let underlay =
-        Underlay::build(&session, "u", &["a", "b"], Wiring::direct()).expect("an underlay");
+    let (session, underlay) =
+        Underlay::for_test(&["a", "b"], Wiring::direct()).expect("an underlay");
     let config = cluster::config(underlay.machines()).attach(Attach::Tcx);
     let binaries = Binaries::find().expect("binaries");
     let machine = &underlay.machines()[0];

@@ -1,7 +1,7 @@
 //! Containers whose interfaces are netkit pairs, which work like veth pairs and beside them.
 
 use overlay_tests::{
-    Binaries, Counters, Host, Pair, Session, StaticConfig, Underlay, Wiring,
+    Binaries, Counters, Host, Pair, StaticConfig, Underlay, Wiring,
     cluster::{self, Guest},
     kernel_vxlan::mac_of_v4,
     link,
@@ -17,9 +17,8 @@ fn pair() -> Option<Pair> {
     if has_netkit() {
         return Some(Pair::with(with_netkit).expect("a pair"));
     }
-    let session = Session::for_test().expect("a session");
-    let underlay = Underlay::build(&session, "u", &["a", "b"], Wiring::direct());
-    let underlay = underlay.expect("an underlay");
+    let (session, underlay) =
+        Underlay::for_test(&["a", "b"], Wiring::direct()).expect("an underlay");
     let config = with_netkit(cluster::config(underlay.machines()));
     let binaries = Binaries::find().expect("binaries");
     let machine = &underlay.machines()[0];
@@ -37,11 +36,7 @@ fn pair() -> Option<Pair> {
 fn exchange_locally(one: &Guest, other: &Guest) {
     for (client, server) in [(one, other), (other, one)] {
         for address in server.eth0.addresses() {
-            let exchange = Exchange {
-                client: client.namespace(),
-                server: server.namespace(),
-                address,
-            };
+            let exchange = Exchange::new(client.namespace(), server.namespace(), address);
             exchange.tcp(&[1, 1000, 300_000]).expect("TCP");
             exchange.udp(&[1, 1000]).expect("UDP");
         }

@@ -20,12 +20,12 @@ const VARIABLE: &str = "OVERLAY_RECORD";
 /// allows a million, but an agent's first start waits for them. If a change needs more, it must save them elsewhere.
 fn ceiling(program: &str) -> u32 {
     match program {
-        "from_container" => 999_000,
-        "from_underlay" => 999_000,
-        "from_tunnel" => 999_000,
-        "from_layer3" => 999_000,
-        "from_host" | "to_container" | "xdp_underlay" => 999_000,
-        _ => 999_000,
+        "from_container" => 225_000,
+        "from_underlay" => 138_000,
+        "from_tunnel" => 110_000,
+        "from_layer3" => 59_000,
+        "to_container" => 23_000,
+        _ => 17_000,
     }
 }
 

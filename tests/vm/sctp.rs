@@ -8,7 +8,7 @@ use std::{
 };
 
 use overlay_tests::{
-    Binaries, Container, Host, Namespace, Pair, Service, Session, Swarm, Wiring, interrupt,
+    Container, Host, Namespace, Pair, Service, Swarm, Wiring, interrupt,
     traffic::{Association, SctpServer},
     underlay::{Families, Offloads},
 };
@@ -49,11 +49,7 @@ impl Scene {
             families: Families::Dual,
             ..wiring
         };
-        let session = Session::for_test().expect("a session");
-        let binaries = Binaries::find().expect("programs");
-        let names = ["a", "b", "x"];
-        let swarm = Swarm::besides(session, wiring, &names, OUTSIDE, &binaries, "");
-        let swarm = swarm.expect("a swarm");
+        let swarm = Swarm::with(wiring, &["a", "b", "x"], OUTSIDE, "").expect("a swarm");
         swarm.network(BLUE, &["--ipv6"]).expect("a network");
         let (client, eth0) = swarm.guest(NEAR, BLUE, "client").expect("a client");
         for end in [client.namespace(), swarm[OUTSIDE].namespace()] {

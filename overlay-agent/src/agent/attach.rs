@@ -63,7 +63,7 @@ impl Agent {
         .await
     }
 
-    /// Attaches another endpoint to the namespace of `sibling`, with the same rules. Fails if the request's path leads to
+    /// Attaches another endpoint to the namespace of `sibling`, with the same aliases and rules. Fails if the request's path leads to
     /// another namespace by now.
     pub(crate) async fn attach_beside(
         &self,
@@ -71,7 +71,8 @@ impl Agent {
         mut request: AttachRequest,
         membership: Option<Membership>,
     ) -> Result<Arc<Attachment>, ApiError> {
-        request.rules = sibling.policy.rules.clone();
+        request.options.aliases = sibling.aliases.clone();
+        request.options.rules = sibling.policy.rules.clone();
         request.inherited = sibling.policy.clone();
         let made = self.attach(request, membership).await?;
         if made.namespace == sibling.namespace {
@@ -100,12 +101,16 @@ fn set_up(
     };
     let namespace = namespace.as_ref();
     check_names(request)?;
-    request.rules.check().map_err(ApiError::bad_request)?;
+    request
+        .options
+        .rules
+        .check()
+        .map_err(ApiError::bad_request)?;
     owner.check_unique(request, namespace)?;
 
     let allocation = owner.allocate(&request.network, &request.addresses, request.mac)?;
     let addresses: Vec<_> = allocation.chosen.addresses().collect();
-    let ports = request.ports.iter().cloned().map(Into::into);
+    let ports = request.options.ports.iter().cloned().map(Into::into);
     let ports = owner.reserve_ports(ports, &allocation.chosen)?;
 
     let mut pair = owner
@@ -144,6 +149,7 @@ fn attachment(
 ) -> Attachment {
     let network = &allocation.network.network;
     let source_check = request
+        .options
         .source_check
         .unwrap_or_else(|| allocation.network.source_check());
     Attachment {
@@ -164,7 +170,7 @@ fn attachment(
         interface: pair.interface.clone(),
         created: unix_time().as_secs(),
         conflict: None,
-        aliases: request.aliases.clone(),
+        aliases: request.options.aliases.clone(),
         service: membership.map(|membership| membership.service),
         follows_service: membership.is_some_and(|membership| membership.joins_all_networks),
         service_index: membership.map_or(0, |membership| membership.index),
@@ -176,7 +182,7 @@ fn attachment(
         is_unchecked: source_check == SourceCheck::Off,
         groups: BTreeSet::new(),
         policy: EndpointPolicy {
-            rules: request.rules.clone(),
+            rules: request.options.rules.clone(),
             ..request.inherited.clone()
         },
     }

@@ -22,6 +22,7 @@ pub(crate) fn check_dns_names<'a>(
 pub(super) fn check_names(request: &AttachRequest) -> Result<(), ApiError> {
     check_name(&request.name)?;
     request
+        .options
         .aliases
         .iter()
         .try_for_each(|alias| check_name(alias))

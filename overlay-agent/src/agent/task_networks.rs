@@ -262,7 +262,6 @@ impl TaskNetworks {
             netns,
             network,
             name: sibling.name.clone(),
-            aliases: sibling.aliases.clone(),
             ..AttachRequest::default()
         };
         let membership = Membership {

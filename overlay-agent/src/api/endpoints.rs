@@ -35,7 +35,7 @@ pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {
 
 async fn attach(agent: Arc<Agent>, mut call: AttachRequest) -> Result<EndpointInfo, ApiError> {
     call.network = agent.network_name(call.network);
-    check_dns_names(call.aliases.iter().chain([&call.name]))?;
+    check_dns_names(call.options.aliases.iter().chain([&call.name]))?;
     let membership = agent.membership(&call).await?;
     let shared = Arc::clone(&agent.plane()?.shared);
     let endpoint = agent.attach(call, membership).await?;
@@ -48,8 +48,11 @@ async fn attach_docker(agent: Arc<Agent>, call: DockerAttach) -> Result<Endpoint
     Ok(status::endpoints::attached(&agent, &shared, &endpoint).await)
 }
 
-async fn attach_task(agent: Arc<Agent>, call: TaskAttach) -> Result<Vec<EndpointInfo>, ApiError> {
-    check_dns_names(call.aliases.iter().chain([&call.name]))?;
+async fn attach_task(
+    agent: Arc<Agent>,
+    mut call: TaskAttach,
+) -> Result<Vec<EndpointInfo>, ApiError> {
+    check_dns_names(call.options.aliases.iter().chain([&call.name]))?;
     let (view, found) = agent.wait_for_service(&call.service).await?;
     let networks = found.networks.keys();
     let networks = networks.filter_map(|vni| view.networks.get(vni));
@@ -69,17 +72,11 @@ async fn attach_task(agent: Arc<Agent>, call: TaskAttach) -> Result<Vec<Endpoint
             netns: call.netns.clone(),
             network,
             name: call.name.clone(),
-            aliases: call.aliases.clone(),
-            source_check: call.source_check,
-            rules: call.rules.clone(),
-            // Its node answers for it once, by its first endpoint.
-            ports: if made.is_empty() {
-                call.ports.clone()
-            } else {
-                Vec::new()
-            },
+            options: call.options.clone(),
             ..AttachRequest::default()
         };
+        // The node serves the ports once, by the first endpoint.
+        call.options.ports.clear();
         match agent.attach(request, Some(membership)).await {
             Ok(endpoint) => {
                 made.push(status::endpoints::attached(&agent, &shared, &endpoint).await);
@@ -110,7 +107,6 @@ async fn connect(agent: Arc<Agent>, call: NetworkConnect) -> Result<EndpointInfo
         name: known.name.clone(),
         addresses: call.addresses,
         mac: call.mac,
-        aliases: known.aliases.clone(),
         ..AttachRequest::default()
     };
     let shared = Arc::clone(&agent.plane()?.shared);

@@ -71,9 +71,9 @@ const LISTED_WITHIN: Duration = Duration::from_secs(5);
 /// Whose networks the driver serves.
 #[derive(Debug)]
 pub(super) enum Scope {
-    /// Those of this host.
+    /// Networks of this host.
     Host,
-    /// Those of Docker's swarm, which delivers invitations into ours.
+    /// Networks of Docker Swarm, which also delivers invitations into our cluster.
     Swarm(mpsc::UnboundedSender<Invited>),
 }
 
@@ -104,7 +104,7 @@ pub(super) struct DockerDriver {
     pub(super) restarts: Mutex<Restarts>,
     pub(super) offers: Mutex<Offers>,
     pub(super) labelled: Labelled,
-    /// The namespaces of containers whose ports come from a label. Docker cannot revoke those.
+    /// The namespaces of containers whose ports come from a label. Docker cannot revoke these ports.
     pub(super) ports_by_label: Mutex<BTreeSet<PathBuf>>,
     /// The namespaces and networks of starting tasks that are on Docker's ingress network, by endpoint.
     pub(super) closing: Mutex<BTreeMap<String, (PathBuf, Networks)>>,
@@ -336,7 +336,7 @@ impl DockerDriver {
         Ok(joined(&network, &record.addresses, interface))
     }
 
-    /// Docker gives no address to two endpoints of a host. So it has given up those that still have these, without telling the
+    /// Docker gives no address to two endpoints of a host. So it has given up the endpoints that still have these addresses, without telling the
     /// driver: a call has timed out, or the network was removed during a task's first start.
     async fn remove_abandoned(&self, vni: Vni, addresses: &[IpAddr]) -> Result<(), ApiError> {
         let plane = self.agent.plane()?;

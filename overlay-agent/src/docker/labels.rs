@@ -38,7 +38,7 @@ pub(super) fn option_of(label: &str) -> Option<&str> {
         .filter(|_| !others.contains(&label))
 }
 
-/// Labels without the prefix that look like rules. [`Labels::read`] reports those with it.
+/// Labels without the prefix that look like rules. [`Labels::read`] reports unknown labels with the prefix.
 pub(super) fn misspelt_rules(labels: &BTreeMap<String, String>) -> Vec<Problem> {
     let others = labels.keys().filter(|label| !label.starts_with(PREFIX));
     let problem = |label: &String| {

@@ -138,7 +138,7 @@ fn take_over(
     let mode = features.attach;
     let mut datapath =
         KernelDatapath::load(pins.clone(), config, mode, traffic, &settings.run_dir)?;
-    datapath.defer_clearing();
+    datapath.begin_batch();
     let sockets = Sockets {
         are_balanced: config.sockets.is_some(),
         host: own_cookie(),
@@ -173,7 +173,7 @@ fn take_over(
     reconciler.balance(&plan.services)?;
     let started = Instant::now();
     let written = reconciler.apply_desired(Arc::clone(&desired), plan.exact, directory.iter())?;
-    reconciler.datapath().resume_clearing()?;
+    reconciler.datapath().end_batch()?;
     let programmed = started.elapsed();
     info!(changes = written, took = ?programmed, endpoints = directory.len(), "the data plane is in sync");
 

@@ -30,7 +30,8 @@ shared! {
         /// The client's address after NAT; `::` without SNAT. A client needs SNAT if it is the task itself, or if it is outside
         /// and has an address of the task's network.
         pub client_address: Address,
-        /// Key into `BACKEND`; 0 if only the client's port changes, or if the entry node has chosen the task.
+        /// Key into `BACKEND`; 0 if only the client's port changes, or if the entry node has chosen another task than this
+        /// node's ring.
         pub backend: u32,
         pub service: u32,
         /// The network of the rewritten packet; 0: outside.
@@ -86,8 +87,8 @@ pub const FRAGMENT_GUESSED: u32 = 2;
 /// [`FragmentKey::identification`] of the entry with the ports of the latest flow between two addresses.
 pub const LATEST_FLOW: [u8; 4] = [0xff; 4];
 
-/// The SNAT address for an outside client whose own address is in a subnet of the task's network. The task could not reply to
-/// that one.
+/// The SNAT address for an outside client whose own address is in a subnet of the task's network. The task would look for
+/// such a client in its own network.
 pub const SNAT_IPV4: Address = Address::from_v4([169, 254, 53, 55]);
 /// The same for IPv6: `fd6f:7665:726c:53::55`.
 pub const SNAT_IPV6: Address = Address::from_v6([
@@ -95,7 +96,7 @@ pub const SNAT_IPV6: Address = Address::from_v6([
 ]);
 
 /// The IPv4 address of every container for the host's forward rules. Like Docker's, it is in 172.16.0.0/12.
-pub const DISGUISE: Address = Address::from_v4([172, 30, 255, 254]);
+pub const FIREWALL_ALIAS: Address = Address::from_v4([172, 30, 255, 254]);
 
 /// The address behind the gateway to which the host forwards the clients of all published ports.
 pub const FRONT_IPV4: Address = Address::from_v4([250, 111, 0, 0]);
@@ -118,16 +119,16 @@ pub const FLOW_FORWARD: u8 = 1;
 pub const FLOW_REVERSE: u8 = 2;
 
 /// [`Flow::kind`]: both directions between an endpoint, which is the key's source, and its peer. Nothing is rewritten.
-pub const FLOW_DIRECT: u8 = 3;
+pub const FLOW_NO_NAT: u8 = 3;
 
 /// In place of the protocol in [`FlowKey::scope`]: the key is that of one interface, because others may see the same packet.
 /// That is so for groups, and for what a router forwards.
-pub const OF_INTERFACE: u8 = 255;
+pub const PER_INTERFACE: u8 = 255;
 
-/// [`Flow::flags`]: nodes encrypt its packets when they send them to each other.
+/// [`Flow::flags`]: nodes encrypt the connection's packets when they send them to each other.
 pub const FLOW_ENCRYPTED: u8 = 1;
 
-/// [`Flow::flags`]: answers come back through the entry node, even if the service has direct server return.
+/// [`Flow::flags`]: replies come back through the entry node, even if the service has direct server return.
 pub const FLOW_THROUGH_ENTRY_NODE: u8 = 2;
 
 /// [`Flow::flags`]: both directions of a client's connection pass this host's netfilter.
@@ -150,7 +151,7 @@ impl Flow {
         self.location = peer;
     }
 
-    /// The host end of the endpoint that a [`FLOW_DIRECT`] entry belongs to.
+    /// The host end of the endpoint that a [`FLOW_NO_NAT`] entry belongs to.
     #[inline(always)]
     pub const fn ifindex(&self) -> u32 {
         self.location
@@ -172,7 +173,7 @@ impl Flow {
         self.kind == FLOW_REVERSE || self.kind == FLOW_FORWARD && self.peer() == 0
     }
 
-    /// Whether the connection has no SNAT, so that its packets are rewritten like those of any other to the same backend.
+    /// Whether the connection has no SNAT, so that all such connections to one backend are rewritten alike.
     #[inline(always)]
     pub const fn is_dnat_only(&self) -> bool {
         self.backend != 0
@@ -181,7 +182,7 @@ impl Flow {
     }
 
     #[inline(always)]
-    pub const fn is_outside(&self) -> bool {
+    pub const fn is_legacy_masquerade(&self) -> bool {
         self.flags & FLOW_OUTSIDE != 0
     }
 
@@ -193,7 +194,7 @@ impl Flow {
     /// Whether the connection's client uses a published port.
     #[inline(always)]
     pub const fn is_published(&self, key: &FlowKey) -> bool {
-        self.kind != FLOW_DIRECT && self.vni != key.vni()
+        self.kind != FLOW_NO_NAT && self.vni != key.vni()
     }
 
     /// The key of the other direction. Each direction leads to the other, so that both are stored and removed
@@ -247,7 +248,7 @@ impl FlowKey {
 
     #[inline(always)]
     pub const fn protocol(&self) -> u8 {
-        (if self.is_of_interface() {
+        (if self.is_per_interface() {
             self.scope
         } else {
             self.scope >> 24
@@ -255,14 +256,14 @@ impl FlowKey {
     }
 
     #[inline(always)]
-    pub const fn is_of_interface(&self) -> bool {
-        self.scope >> 24 == OF_INTERFACE as u32
+    pub const fn is_per_interface(&self) -> bool {
+        self.scope >> 24 == PER_INTERFACE as u32
     }
 
     /// The scope of a host end and an IP protocol. The entry has the whole index.
     #[inline(always)]
     pub const fn interface_scope(ifindex: u32, protocol: u8) -> u32 {
-        Self::scope((ifindex & 0xffff) << 8 | protocol as u32, OF_INTERFACE)
+        (PER_INTERFACE as u32) << 24 | (ifindex & 0xffff) << 8 | protocol as u32
     }
 
     /// The key of the other direction, without NAT.
@@ -278,10 +279,12 @@ impl FlowKey {
         }
     }
 
-    /// The scope of a network (0: outside) and an IP protocol.
+    /// The scope of a network (0: outside) and an IP protocol. The reserved protocol 255 counts as 254, because 255 means
+    /// [`PER_INTERFACE`].
     #[inline(always)]
     pub const fn scope(vni: u32, protocol: u8) -> u32 {
-        vni | (protocol as u32) << 24
+        let protocol = protocol as u32;
+        vni | (protocol - ((protocol + 1) >> 8)) << 24
     }
 }
 
@@ -338,6 +341,16 @@ mod tests {
             vni: 7,
             server_port: port.to_be_bytes(),
             ..Flow::new_zeroed()
+        }
+    }
+
+    #[test]
+    fn no_protocol_of_a_packet_makes_a_key_per_interface() {
+        for protocol in 0..=u8::MAX {
+            let mut key: FlowKey = zerocopy::FromZeros::new_zeroed();
+            key.scope = FlowKey::scope(7, protocol);
+            assert_eq!((key.vni(), key.protocol()), (7, protocol.min(254)));
+            assert!(!key.is_per_interface());
         }
     }
 

@@ -10,7 +10,7 @@ pub const STARTED: u8 = 4;
 pub const FINISHED: u8 = 5;
 pub const RESET: u8 = 6;
 
-/// Seconds after which datagrams are more than a question and its answer.
+/// Seconds after which datagrams are more than a request and its reply.
 pub const LASTING: u32 = 2;
 
 const TCP: u8 = 6;
@@ -30,7 +30,7 @@ pub enum ConnState {
 }
 
 impl ConnState {
-    /// Whether its entries may make room for others.
+    /// Whether a new connection may evict this one.
     #[inline(always)]
     pub const fn is_evictable(self) -> bool {
         matches!(self, Self::Opening | Self::Ended)

@@ -1,4 +1,4 @@
-//! Who gets room in the table of connections.
+//! Quotas and eviction in the table of connections.
 //!
 //! Every new connection takes the place of the oldest in `FLOW_QUEUE`, whose entries go unless it is established. So
 //! connections that are opening or have ended never take more than a part of the table, with or without the agent. The
@@ -29,7 +29,8 @@ pub const COUNTERS: u32 = 16_384;
 /// The second counts connections that lost their place in the queue before they were established, since the last sweep.
 pub const EVICTED: u32 = 1;
 
-/// The entries of `FLOW_QUEUE`, a multiple of 16. With two entries for a connection, it covers half of the table at most.
+/// The entries of `FLOW_QUEUE`. With two entries for a connection, the queue covers half of the table at most.
+/// The length is a multiple of 16 as in earlier releases, so that an upgrade keeps the map.
 pub const fn queue_length(flows: u32, new_flows: u32) -> u32 {
     let length = if new_flows < flows / 4 {
         new_flows
@@ -88,7 +89,7 @@ impl QuotaHolder {
     #[inline(always)]
     pub const fn of(key: &FlowKey, flow: &Flow) -> Self {
         let is_reply = flow.kind == FLOW_REVERSE;
-        if key.is_of_interface() {
+        if key.is_per_interface() {
             Self::Interface(flow.ifindex())
         } else if flow.is_published(key) {
             let port = if is_reply {
@@ -106,7 +107,7 @@ impl QuotaHolder {
         }
     }
 
-    /// Its index in `FLOW_USE`, which another owner may share.
+    /// Its index in `FLOW_USE`, which another holder may share.
     #[inline(always)]
     pub const fn counter(self) -> u32 {
         let (number, word) = match self {

@@ -47,7 +47,7 @@ impl Headroom {
         }
     }
 
-    /// Those of this length, bytes.
+    /// The outer headers with this length in bytes.
     #[inline(always)]
     pub(crate) fn of_length(bytes: u8) -> Self {
         if i32::from(bytes) == Self::V4.bytes() {

@@ -73,7 +73,7 @@ impl Buffer {
     /// The Ethernet addresses for a packet between these addresses. `None` if the kernel does not know them, or if the route
     /// leaves through another device than `ifindex`.
     #[inline(always)]
-    pub(crate) fn fib_lookup(
+    pub(crate) fn next_hop_through(
         &self,
         source: &Address,
         destination: &Address,

@@ -9,7 +9,7 @@ use crate::packet::header::{Ethernet, headers};
 /// How both Ethernet addresses begin, as Docker's do.
 const PREFIX: [u8; 2] = [0x02, 0x42];
 
-/// This bit of the source's first byte says that the answers must come back to the entry node, although the service has
+/// This bit of the source's first byte says that the replies must come back to the entry node, although the service has
 /// direct server return.
 const THROUGH_ENTRY_NODE: u8 = 0x04;
 
@@ -24,7 +24,7 @@ headers! {
 }
 
 impl TaskMacs {
-    /// The Ethernet addresses that name a task, and say whether its answers must come back to the entry node in any
+    /// The Ethernet addresses that name a task, and say whether its replies must come back to the entry node in any
     /// case.
     #[inline(always)]
     pub fn of(task: &Address, is_through_entry_node: bool) -> Self {
@@ -59,7 +59,7 @@ pub fn task_of(ethernet: &Ethernet, other: &Address) -> Option<Address> {
     (named.is_v4() == other.is_v4()).then_some(named)
 }
 
-/// Whether the answers to a frame must come back to the entry node.
+/// Whether the replies to a frame must come back to the entry node.
 #[inline(always)]
 pub fn is_through_entry_node(ethernet: &Ethernet) -> bool {
     ethernet.source[0] & THROUGH_ENTRY_NODE != 0
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_named_task_is_found_by_another_of_its_network() {
+    fn a_tasks_address_is_restored_from_the_macs_and_its_networks_prefix() {
         for (task, other) in [
             ("10.0.0.5", "10.0.0.9"),
             ("10.0.0.5", "10.0.0.5"),

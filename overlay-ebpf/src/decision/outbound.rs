@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// Whether this node answers DNS at an address.
+/// Whether this node serves DNS at an address.
 #[inline(always)]
 pub fn is_dns(address: &Address) -> bool {
     *address == Address::from_v4(DNS_IPV4) || *address == Address::from_v6(DNS_IPV6)
@@ -69,7 +69,7 @@ pub fn asks_dns<B: Bytes>(frame: &Frame<B>, packet: &Packet) -> bool {
 
 /// Whether this node's DNS answers a container.
 #[inline(always)]
-pub fn is_dns_answer<B: Bytes>(frame: &Frame<B>, packet: &Packet) -> bool {
+pub fn is_dns_reply<B: Bytes>(frame: &Frame<B>, packet: &Packet) -> bool {
     source(frame, packet.is_v4).is_ok_and(|source| is_dns(&source))
         && ports(frame, packet).0 == DNS_PORT
 }

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn an_aggregate_is_measured_by_its_segments() {
+    fn a_gso_packet_is_measured_by_its_segments() {
         let mut bytes = [0_u8; 100];
         bytes[ETHERNET + 20 + 12] = 0x80;
         let frame = Frame(&bytes[..]);

@@ -1,15 +1,15 @@
 //! Limits how many errors, resets and aborts the programs send (RFC 4443, 2.4 f; RFC 1812, 4.3.2.8). Otherwise a flood of
 //! packets with forged senders would be reflected one for one. Broadcasts and membership reports are limited alike.
 
-/// Nanoseconds for which one answer counts: a thousand per second, as in the kernel (`icmp_msgs_per_sec`).
+/// Nanoseconds for which one response counts: a thousand per second, as in the kernel (`icmp_msgs_per_sec`).
 const INTERVAL: u64 = 1_000_000;
-/// The most answers at once, as in the kernel (`icmp_msgs_burst`).
+/// The most responses at once, as in the kernel (`icmp_msgs_burst`).
 const BURST: u64 = 50;
 
 /// The most broadcasts at once.
 const BROADCAST_BURST: u64 = 1000;
 
-/// Kinds of answers, each with limits of its own.
+/// Kinds of responses, each with limits of its own.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Limited {
     Reset = 0,
@@ -28,15 +28,15 @@ pub enum Limited {
 const DEVICES: u32 = 256;
 pub const BUDGETS: u32 = 6 * DEVICES;
 
-/// The number of the budget for answers to packets from a device. So a flood from outside leaves the containers' errors
-/// alone, and one container those of another.
+/// The number of the budget for responses to packets from a device. So neither a flood from outside nor another
+/// container uses up a container's budget.
 #[inline(always)]
 pub fn number(kind: Limited, ifindex: u32) -> u32 {
     kind as u32 * DEVICES + ifindex % DEVICES
 }
 
-/// Takes one answer from the budget `number`, which is the time until which it is used up. Returns its new value, or `None` if
-/// there is no answer left. Times are in nanoseconds.
+/// Takes one response from the budget `number`, which is the time until which it is used up. Returns its new value, or `None` if
+/// there is no response left. Times are in nanoseconds.
 #[inline(always)]
 pub fn take(number: u32, used: u64, now: u64) -> Option<u64> {
     let is_broadcast = number / DEVICES == Limited::Broadcast as u32;
@@ -54,7 +54,7 @@ pub fn take(number: u32, used: u64, now: u64) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// How many of `tries` answers are sent at `now`.
+    /// How many of `tries` responses are sent at `now`.
     fn sent(used: &mut u64, now: u64, tries: u64) -> u64 {
         let taken = (0..tries).filter(|_| match take(0, *used, now) {
             Some(next) => {

@@ -83,7 +83,7 @@ impl Verdict {
         Self::new(Delivery::Redirect, ifindex, None)
     }
 
-    /// Back to the start, at a device. Not counted yet.
+    /// Redirects to the ingress of a device (`BPF_F_INGRESS`), whose program counts the packet.
     #[inline(always)]
     pub fn receive(ifindex: u32) -> Self {
         Self::new(Delivery::Receive, ifindex, None)

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn an_aggregate_larger_than_the_field_says_zero() {
+    fn a_gso_packet_larger_than_the_field_says_zero() {
         let mut large = encapsulation();
         large.length = 65_500;
 

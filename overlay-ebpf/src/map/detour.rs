@@ -20,7 +20,7 @@ static DETOUR: Array<u32> = Array::with_max_entries(SLOTS, 0);
 pub(crate) struct Detour(u32);
 
 impl Detour {
-    /// The one for the packets of an address: either those of TCP, or all others.
+    /// The detour for the TCP packets of an address, or for all its other packets.
     #[inline(always)]
     pub(crate) fn of(address: &Address, is_tcp: bool) -> Self {
         Self((client_hash(address) << 1 | u32::from(is_tcp)) % SLOTS)

@@ -103,7 +103,7 @@ pub(crate) fn lookup(key: &FlowKey) -> Option<FlowEntry> {
     NonNull::new(flow?).map(FlowEntry)
 }
 
-/// Stores an entry for the owner with this counter. False if the table or the memory is full.
+/// Stores an entry for the quota holder with this counter. False if the table or the memory is full.
 #[inline(always)]
 pub(crate) fn insert(key: &FlowKey, flow: &Flow, counter: u32) -> bool {
     if FLOW.insert(key, flow, 0).is_err() {
@@ -136,7 +136,7 @@ fn erase(key: &FlowKey) -> i32 {
     was_there.into()
 }
 
-/// The entries of the owner with this counter, or all for 0, without what the CPUs have gathered.
+/// The entries of the quota holder with this counter, or all for 0, without what the CPUs have gathered.
 #[inline(always)]
 pub(crate) fn used(counter: u32) -> u32 {
     FLOW_USE

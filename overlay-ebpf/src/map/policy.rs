@@ -70,7 +70,7 @@ pub(crate) fn has_passed() -> bool {
 
 #[inline(always)]
 pub(crate) fn get(ifindex: &u32) -> Option<&'static Policy> {
-    // SAFETY: plain data; see [`super`]. A session with a wrong value is judged again, as the epoch changes.
+    // SAFETY: plain data; see [`super`]. A session with a wrong value is checked again, as the epoch changes.
     unsafe { POLICY.get(ifindex) }
 }
 

@@ -10,7 +10,7 @@ use overlay_ebpf::decision::{
 #[map]
 static ANSWER_BUDGET: PerCpuArray<u64> = PerCpuArray::with_max_entries(BUDGETS, 0);
 
-/// Takes one answer to a packet from a device, or fails if there were too many.
+/// Takes one response to a packet from a device, or fails if there were too many.
 #[inline(always)]
 pub(crate) fn take(kind: Limited, ifindex: u32) -> Result<(), Reason> {
     if is_taken(rate_limit::number(kind, ifindex)) {

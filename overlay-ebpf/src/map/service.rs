@@ -51,14 +51,14 @@ pub(crate) fn may_be_published(port: [u8; 2]) -> bool {
     PORT_BITS.get(index).is_some_and(|word| word & bit != 0)
 }
 
-/// What answers at a published port.
+/// The service at a published port.
 #[inline(always)]
 pub(crate) fn port(key: &PortKey) -> Option<&'static Port> {
     // SAFETY: as above.
     unsafe { PORT.get(key) }
 }
 
-/// What answers at a port of a published range. While there are no ranges, this is one look at an empty table.
+/// The service at a port of a published range. While there are no ranges, this is one look at an empty table.
 #[inline(always)]
 pub(crate) fn port_in_range(key: &PortKey) -> Option<&'static Port> {
     let prefix = Aligned::new(PortRangeKey::BITS, PortRangeKey::new(key));

@@ -50,7 +50,7 @@ pub(crate) fn is_dns_awaited() -> bool {
         .is_some_and(|until| super::flow::now() < *until)
 }
 
-/// Asks the agent to answer DNS inside a namespace. If the ring is full, the next query asks again.
+/// Asks the agent to serve DNS inside a namespace. If the ring is full, the next query asks again.
 #[inline(always)]
 pub(crate) fn note_dns_wanted(cookie: u64) {
     if let Some(mut record) = DNS_WANTED.reserve::<u64>(0) {

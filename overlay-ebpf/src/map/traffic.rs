@@ -25,8 +25,8 @@ static TALK: LruHashMap<TalkKey, Count> = LruHashMap::pinned(4096, 0);
 static CONNECTION: PerCpuHashMap<TaskKey, Connections> =
     PerCpuHashMap::pinned(65536, BPF_F_NO_PREALLOC);
 
-/// This CPU's counters of the endpoint behind an interface. One packet asks for those of its sender before it asks for
-/// those of its receiver.
+/// This CPU's counters of the endpoint behind an interface. For each packet, the sender's counters are looked up before
+/// the receiver's.
 #[inline(always)]
 pub(crate) fn of(ifindex: u32) -> Option<&'static mut Traffic> {
     let first = TRAFFIC.get_ptr_mut(slot(ifindex))?;

@@ -51,7 +51,7 @@ pub fn read<B: Bytes>(frame: &Frame<B>, error: &Transport) -> Result<Option<Quot
     let Some(transport) = found else {
         return Ok(None);
     };
-    if !transport.is_here() {
+    if !transport.has_header() {
         return Ok(None);
     }
     let ports = transport::ports(frame, &transport)?;
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flow_of_the_quoted_packet_is_found_in_the_direction_of_its_answer() {
+    fn the_flow_of_the_quoted_packet_is_found_in_the_direction_of_its_reply() {
         let quote = read(&Frame(&v4()[..]), &error(true)).unwrap().unwrap();
 
         assert_eq!(

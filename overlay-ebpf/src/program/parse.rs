@@ -32,7 +32,7 @@ pub(super) struct Parsed {
     /// 0 for other protocols.
     pub(super) tcp_flags: u8,
     /// Whether the packet is a later fragment whose ports are unknown, because the first fragment has not come yet.
-    pub(super) is_orphan: bool,
+    pub(super) lacks_ports: bool,
 }
 
 impl Parsed {
@@ -56,7 +56,7 @@ impl Parsed {
     #[inline(never)]
     pub(super) fn lookup_ports(&mut self) {
         let ports = map::fragment::ports_of(&self.fragment_key());
-        self.is_orphan = ports.is_none();
+        self.lacks_ports = ports.is_none();
         if let Some(ports) = ports {
             self.key.source_port = ports.source_port;
             self.key.destination_port = ports.destination_port;
@@ -64,7 +64,7 @@ impl Parsed {
     }
 }
 
-/// Parses an IP packet of the network `vni`. Fails with [`Reason::ExtensionHeaders`] if those hide the transport header.
+/// Parses an IP packet of the network `vni`. Fails with [`Reason::ExtensionHeaders`] if such headers hide the transport header.
 #[inline(always)]
 pub(super) fn packet<'a>(
     frame: &TcFrame,

@@ -3,7 +3,7 @@
 
 use overlay_common::{
     address::Address,
-    endpoint::{ENDPOINT_BALANCED, ENDPOINT_ENCRYPTED, Endpoint, EndpointKey},
+    endpoint::{ENDPOINT_ENCRYPTED, ENDPOINT_REVERSE_NAT, Endpoint, EndpointKey},
     reason::Reason,
     walk::Walk,
 };
@@ -99,7 +99,7 @@ pub(super) fn decide<const IS_UNDERLAY: bool>(
             outlined_into(verdict, || {
                 to_endpoint::<IS_UNDERLAY>(frame, origin, endpoint, sources)
             })?;
-            if endpoint.flags & ENDPOINT_BALANCED == 0 {
+            if endpoint.flags & ENDPOINT_REVERSE_NAT == 0 {
                 return Ok(());
             }
         }

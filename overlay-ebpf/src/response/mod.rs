@@ -26,7 +26,7 @@ const ALL_NODES: [u8; 16] = [0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 const ALL_NODES_MAC: Mac = [0x33, 0x33, 0, 0, 0, 1];
 
 headers! {
-    /// An ARP answer in its frame.
+    /// An ARP reply in its frame.
     pub struct ArpFrame [42] {
         /// To the sender of the request.
         pub ethernet: Ethernet,
@@ -41,7 +41,7 @@ headers! {
     }
 }
 
-/// Answers an ARP request: `mac` has the target.
+/// Responds to an ARP request: `mac` has the target.
 #[inline(always)]
 pub fn arp(request: &Arp, mac: Mac, answer: &mut ArpFrame) {
     copy(&request.sender_mac, &mut answer.ethernet.destination);
@@ -55,7 +55,7 @@ pub fn arp(request: &Arp, mac: Mac, answer: &mut ArpFrame) {
     message.target = request.sender;
 }
 
-/// Answers a neighbour solicitation: `mac` has the target. If the sender has no address (`::`), the answer goes to
+/// Responds to a neighbour solicitation: `mac` has the target. If the sender has no address (`::`), the reply goes to
 /// all nodes (RFC 4861, 7.2.4).
 #[inline(always)]
 pub fn neighbour(
@@ -181,7 +181,7 @@ pub(crate) fn reply_ethernet(ethernet: &Ethernet, answer: &mut Ethernet) {
     answer.ethertype = ethernet.ethertype;
 }
 
-/// Writes the header of an answer to an IPv4 packet. `length`: of the whole answer, bytes.
+/// Writes the header of a reply to an IPv4 packet. `length`: of the whole reply, bytes.
 #[inline(always)]
 pub(crate) fn write_ipv4(ip: &Ipv4, length: u16, protocol: u8, answer: &mut Ipv4) {
     *answer = Ipv4 {
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arp_answer_swaps_the_two_and_says_where_the_target_is() {
+    fn an_arp_reply_swaps_the_two_and_says_where_the_target_is() {
         let request = Arp {
             hardware: U16::new(1),
             protocol: ETHERTYPE_IPV4,
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_neighbour_answer_has_a_right_checksum_and_goes_to_the_sender() {
+    fn a_neighbour_advertisement_has_a_right_checksum_and_goes_to_the_sender() {
         let target = [0xfd; 16];
         let request = ipv6([0xfc; 16], ALL_NODES, 32);
 

@@ -50,7 +50,7 @@ pub fn reset_v4(ethernet: &Ethernet, ip: &Ipv4, tcp: &Tcp, answer: &mut ResetV4)
     let sum = Checksum::default()
         .over(&answer.ip.source)
         .over(&answer.ip.destination);
-    answer.tcp.checksum = sealed(sum, &answer.tcp);
+    answer.tcp.checksum = tcp_checksum(sum, &answer.tcp);
 }
 
 /// Resets the connection of an IPv6 packet without extension headers.
@@ -68,7 +68,7 @@ pub fn reset_v6(ethernet: &Ethernet, ip: &Ipv6, tcp: &Tcp, answer: &mut ResetV6)
     let sum = Checksum::default()
         .over(&answer.ip.source)
         .over(&answer.ip.destination);
-    answer.tcp.checksum = sealed(sum, &answer.tcp);
+    answer.tcp.checksum = tcp_checksum(sum, &answer.tcp);
 }
 
 /// RFC 9293, 3.10.7.1: where the packet acknowledges, the reset says what it expects next; otherwise it
@@ -99,7 +99,7 @@ fn reset(tcp: &Tcp, length: u16, answer: &mut Tcp) {
 }
 
 #[inline(always)]
-fn sealed(addresses: Checksum, tcp: &Tcp) -> U16 {
+fn tcp_checksum(addresses: Checksum, tcp: &Tcp) -> U16 {
     let sum = addresses
         .add_word(u16::from(PROTOCOL_TCP))
         .add_word(size_of::<Tcp>() as u16)

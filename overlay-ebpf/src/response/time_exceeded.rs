@@ -11,7 +11,7 @@ use crate::{
     response,
 };
 
-/// Answers an IPv4 packet without options with "time exceeded" (RFC 792). The source is `gateway`.
+/// Responds to an IPv4 packet without options with "time exceeded" (RFC 792). The source is `gateway`.
 #[inline(always)]
 pub fn reply_v4(
     ethernet: &Ethernet,
@@ -30,7 +30,7 @@ pub fn reply_v4(
     answer.checksum = U16::new(Checksum::default().over(&answer.as_bytes()[34..]).finish());
 }
 
-/// Answers an IPv6 packet with "time exceeded" (RFC 4443, 3.3). The source is `gateway`.
+/// Responds to an IPv6 packet with "time exceeded" (RFC 4443, 3.3). The source is `gateway`.
 #[inline(always)]
 pub fn reply_v6(
     ethernet: &Ethernet,

@@ -1,6 +1,6 @@
 //! Next hops, and addresses that containers give themselves.
 
-use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, SocketAddr};
 
 use overlay_tests::{
     Container, Service,
@@ -91,8 +91,13 @@ fn floating_addresses_and_routers_are_reached_on_a_second_network() {
         client.attach(&swarm[0], network, &[]).expect("an endpoint");
     }
     let holder = Member::new(&swarm, 0, "holder", &[]);
-    let server = holder.namespace().run(|| TcpListener::bind(("::", PORT)));
-    let _server = server.expect("the namespace").expect("a listener");
+    let _server = holder.namespace().listen(("::", PORT)).expect("a listener");
+    let connects = |to| {
+        client
+            .namespace()
+            .connect((address(to), PORT), QUIET_PERIOD)
+            .is_ok()
+    };
 
     for (floating, distant) in FLOATING.into_iter().zip(DISTANT) {
         holder.ip(&format!(
@@ -102,28 +107,14 @@ fn floating_addresses_and_routers_are_reached_on_a_second_network() {
         client.namespace().ip(&[route]).expect("a route");
 
         for to in [floating, distant] {
-            let connect = || TcpStream::connect_timeout(&(address(to), PORT).into(), QUIET_PERIOD);
-            eventually(to, || {
-                client
-                    .namespace()
-                    .run(connect)
-                    .expect("the namespace")
-                    .is_ok()
-            });
+            eventually(to, || connects(to));
         }
         let routes = [
             format!("route delete {distant}"),
             format!("route add default via {floating} metric 1"),
         ];
         client.namespace().ip(&routes).expect("a default route");
-        let connect = || TcpStream::connect_timeout(&(address(distant), PORT).into(), QUIET_PERIOD);
-        eventually("by default", || {
-            client
-                .namespace()
-                .run(connect)
-                .expect("the namespace")
-                .is_ok()
-        });
+        eventually("by default", || connects(distant));
     }
 }
 

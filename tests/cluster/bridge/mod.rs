@@ -49,9 +49,8 @@ struct Member {
 
 impl Member {
     fn new(swarm: &Swarm, place: usize, name: &str, options: &[&str]) -> Self {
-        let container = Container::new(swarm.session(), name).expect("a container");
-        let eth0 = container
-            .attach(&swarm[place], BLUE, options)
+        let (container, eth0) = swarm
+            .guest_with(place, BLUE, name, options)
             .expect("an endpoint");
         Self { container, eth0 }
     }
@@ -81,12 +80,7 @@ fn address(text: &str) -> IpAddr {
 
 /// A socket for both families.
 fn socket(namespace: &Namespace, port: u16) -> UdpSocket {
-    let socket = namespace.run(|| UdpSocket::bind(("::", port)));
-    let socket = socket.expect("the namespace").expect("a socket");
-    socket
-        .set_read_timeout(Some(QUIET_PERIOD))
-        .expect("a timeout");
-    socket
+    namespace.udp(("::", port), QUIET_PERIOD).expect("a socket")
 }
 
 /// The senders of datagrams, until none comes for a while.
@@ -110,8 +104,7 @@ fn answer(socket: &UdpSocket) -> Option<String> {
 
 #[track_caller]
 fn eventually(what: &str, condition: impl FnMut() -> bool) {
-    let is_true = interrupt::wait_until(TIMEOUT, condition).expect("not interrupted");
-    assert!(is_true, "{what}");
+    interrupt::eventually(TIMEOUT, what, condition);
 }
 
 /// What each host counts while `action` runs.

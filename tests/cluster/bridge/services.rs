@@ -1,14 +1,9 @@
 //! A container sees nothing of a service but its virtual IP.
 
-use std::{
-    io::{Read as _, Write as _},
-    net::{SocketAddr, TcpListener},
-};
-
 use overlay_tests::{
     Service, process,
     service::UdpTask,
-    traffic::{UdpServer, connect_from},
+    traffic::{Connection, UdpServer},
 };
 
 use super::{BLUE, Member, PORT, TIMEOUT, answer, answerer, eventually, socket, swarm};
@@ -99,8 +94,7 @@ fn a_connection_to_the_virtual_ip_leaves_a_direct_one_from_the_same_port_alone()
     let service = Service::create(&swarm, "web", &["--network", BLUE]).expect("a service");
     let task = Member::new(&swarm, 0, "task", &["--service", "web"]);
     let _server = UdpServer::start(task.namespace(), PORT, "task").expect("a server");
-    let listener = task.namespace().run(|| TcpListener::bind(("::", PORT)));
-    let listener = listener.expect("the namespace").expect("a listener");
+    let listener = task.namespace().listen(("::", PORT)).expect("a listener");
     let vip = service.vip(0, BLUE).expect("a VIP").ip();
 
     for (place, name) in [(0, "near"), (1, "far")] {
@@ -108,22 +102,16 @@ fn a_connection_to_the_virtual_ip_leaves_a_direct_one_from_the_same_port_alone()
         eventually("an answer", || answerer(client.namespace(), vip).is_some());
 
         let connections = [task.v4(), vip].map(|to| {
-            let to = SocketAddr::new(to, PORT);
-            let near = client.namespace().run(|| connect_from(40_000, to, TIMEOUT));
-            let near = near.expect("the namespace").expect("a connection");
-            let (far, sender) = listener.accept().expect("its other end");
-            assert_eq!(sender.ip().to_canonical(), client.v4());
-            (near, far)
+            let near = client
+                .namespace()
+                .connect_from(40_000, (to, PORT).into(), TIMEOUT);
+            let far = listener.accept().expect("its other end");
+            Connection::of(near.expect("connected"), far).expect("a connection")
         });
 
-        for (byte, (near, far)) in (0..).zip(&connections) {
-            for (mut from, mut to) in [(near, far), (far, near)] {
-                let mut received = [0xff];
-                to.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-                from.write_all(&[byte]).expect("sent");
-                to.read_exact(&mut received).expect("received");
-                assert_eq!(received, [byte], "{name}");
-            }
+        for connection in &connections {
+            assert_eq!(connection.source.ip(), client.v4());
+            connection.exchange().expect(name);
         }
     }
 }

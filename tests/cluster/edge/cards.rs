@@ -55,8 +55,7 @@ fn later_fragment(family: Family) -> Vec<u8> {
 fn a_fragment_without_its_first_is_counted(scene: &Scene) {
     let other = &scene.swarm[1];
     let to = scene.swarm.underlay().machines()[1].address();
-    let socket = scene.host().run(|| UdpSocket::bind((any_like(to), 0)));
-    let socket = socket.expect("the host").expect("a socket");
+    let socket = scene.host().udp(any(to, 0), QUIET).expect("a socket");
     for family in FAMILIES {
         let before = Counters::of(other).expect("counters");
 
@@ -64,11 +63,10 @@ fn a_fragment_without_its_first_is_counted(scene: &Scene) {
             .send_to(&later_fragment(family), (to, 4789))
             .expect("sent");
 
-        let is_counted = interrupt::wait_until(AGREED, || {
+        eventually(AGREED, format!("{family:?}"), || {
             let counters = Counters::of(other).expect("counters").since(&before);
             counters.drop("unknown-fragment") == 1
         });
-        assert!(is_counted.expect("not interrupted"), "{family:?}");
     }
 }
 
@@ -77,13 +75,12 @@ fn refusals_are_valid(scene: &Scene) {
     let ports = ["--publish=9003:80/tcp", "--publish=9003:80/udp"];
     let options = [&["--network=blue"], &ports[..]].concat();
     Service::create(&scene.swarm, "empty", &options).expect("a service without tasks");
-    let is_listed = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "the programs refuse", || {
         let before = Counters::of(&scene.swarm[0]).expect("counters");
         refusals(scene, FAMILIES[0], 9003);
         let counters = Counters::of(&scene.swarm[0]).expect("counters");
         counters.since(&before).walk(Walk::Reset.label()) > 0
     });
-    assert!(is_listed.expect("not interrupted"), "the programs refuse");
 
     finish_checksums(scene.host(), "wan0");
 
@@ -131,11 +128,7 @@ fn xdp_serves_clients_of_a_second_card_once_the_first_takes_its_frames() {
         assert_eq!(counters.losses(), [], "{counters:?}");
         ["mesh-sent", "mesh-sent-early"].map(|walk| counters.walk(walk) > 0)
     };
-    let report = || {
-        process::capture(&mut host.cli(&["doctor"]))
-            .expect("a report")
-            .stdout
-    };
+    let report = || host.output(&["doctor"]).expect("a report");
     assert_eq!(walks(), [true, false]);
     assert!(
         report().contains("cannot forward from wan1"),

@@ -89,7 +89,7 @@ fn commands(scene: &Scene, family: Family, verb: &str, rules: &[&str]) -> Vec<St
 fn observe(
     scene: &Scene,
     (family, subject): (Family, usize),
-    open: &mut [Option<Pair>; 2],
+    open: &mut [Option<Connection>; 2],
 ) -> Vec<String> {
     let mut seen = Vec::new();
     let mut note = |what, outcome: io::Result<String>| {
@@ -119,10 +119,10 @@ fn observe(
         .zip(open)
     {
         if let Some(pair) = open.take() {
-            note("open", pair.exchange().map(|()| String::new()));
+            note("open", exchange(&pair).map(|()| String::new()));
         }
         let described = way.connect().and_then(|pair| {
-            let [client, server] = &open.insert(pair).0;
+            let Connection { client, server, .. } = &*open.insert(pair);
             let sizes = [
                 SockRef::from(client).tcp_mss()?,
                 SockRef::from(server).tcp_mss()?,
@@ -138,7 +138,8 @@ fn observe(
 fn compare(scene: &Scene) {
     let origin = setting::number("OVERLAY_SEED", 1);
     let mut random = StdRng::seed_from_u64(origin);
-    let mut open: Vec<[Option<Pair>; 2]> = Scene::ways(BRIDGED).map(|_| [None, None]).collect();
+    let mut open: Vec<[Option<Connection>; 2]> =
+        Scene::ways(BRIDGED).map(|_| [None, None]).collect();
     let (mut rules, mut outcomes) = (Vec::new(), BTreeSet::new());
     for step in 0..setting::number("OVERLAY_COMBINATIONS", 8) {
         let mut chosen: Vec<&[&str]> = RECIPES
@@ -198,7 +199,7 @@ fn combined_rules_do_what_they_do_for_a_bridge() {
     let scene = Scene::new("").expect("a scene");
     let friends = Scene::ways(SINGLE)
         .map(|(family, subject)| scene.connect(subject, family.client(FRIEND), family.host(0)));
-    let friends: Vec<Pair> = friends.collect::<io::Result<_>>().expect("connections");
+    let friends: Vec<Connection> = friends.collect::<io::Result<_>>().expect("connections");
 
     thread::scope(|scope| {
         let (_running, ended) = mpsc::channel::<()>();
@@ -208,7 +209,7 @@ fn combined_rules_do_what_they_do_for_a_bridge() {
             {
                 friends
                     .iter()
-                    .try_for_each(Pair::exchange)
+                    .try_for_each(exchange)
                     .expect("connections that no rule is meant for");
             }
         });

@@ -6,14 +6,15 @@ mod paths;
 
 use std::{
     io::{self, Read as _, Write as _},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket},
     time::Duration,
 };
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use overlay_tests::{
-    Binaries, Container, Namespace, Service, Session, Swarm, Wiring, interrupt, process,
-    swarm::AGREED, underlay::Families,
+    Container, Namespace, Service, Swarm, Wiring, eventually, interrupt, process,
+    swarm::AGREED,
+    traffic::{Connection, any},
 };
 use socket2::{Domain, Socket, Type};
 
@@ -89,18 +90,7 @@ struct Scene {
 
 impl Scene {
     fn new(configuration: &str) -> Result<Self> {
-        let wiring = Wiring {
-            families: Families::Dual,
-            ..Wiring::default()
-        };
-        let swarm = Swarm::configured(
-            Session::for_test()?,
-            wiring,
-            &["a", "b"],
-            1,
-            &Binaries::find()?,
-            configuration,
-        )?;
+        let swarm = Swarm::with(Wiring::dual(), &["a", "b"], 2, configuration)?;
         swarm.network("blue", &["--ipv6"])?;
         let mut subjects = Vec::new();
         let all = [
@@ -137,15 +127,15 @@ impl Scene {
         }
         scene.swarm[0].overlay(&["audit"])?;
         for (family, subject) in Self::ways(BRIDGED) {
-            let is_served = interrupt::wait_until(AGREED, || {
+            let is_served = || {
                 scene
                     .connect(subject, family.client(2), family.host(0))
                     .is_ok()
-            })?;
-            ensure!(
+            };
+            eventually(
+                AGREED,
+                format!("subject {subject} at {}", family.host(0)),
                 is_served,
-                "subject {subject} is not served at {}",
-                family.host(0)
             );
         }
         Ok(scene)
@@ -274,7 +264,7 @@ impl Scene {
         Way {
             client: (self.outside.namespace(), client),
             to: (host, *published).into(),
-            server: (container.namespace(), (any_like(host), *port).into()),
+            server: (container.namespace(), any(host, *port)),
         }
     }
 
@@ -284,14 +274,14 @@ impl Scene {
         Way {
             client: (
                 self.subjects[subject].container.namespace(),
-                any_like(server),
+                any(server, 0).ip(),
             ),
             to,
             server: (self.outside.namespace(), to),
         }
     }
 
-    fn connect(&self, subject: usize, client: IpAddr, host: IpAddr) -> io::Result<Pair> {
+    fn connect(&self, subject: usize, client: IpAddr, host: IpAddr) -> io::Result<Connection> {
         self.inbound(subject, client, host).connect()
     }
 }
@@ -304,10 +294,6 @@ fn filter_bridges(scene: &Scene, family: Family, value: u8) {
             "note: this kernel lacks br_netfilter"
         ));
     }
-}
-
-fn any_like(address: IpAddr) -> IpAddr {
-    FAMILIES[usize::from(address.is_ipv6())].any
 }
 
 /// Runs commands of iptables, each behind the name of its table.
@@ -346,13 +332,12 @@ impl Way<'_> {
         })
     }
 
-    fn connect(self) -> io::Result<Pair> {
+    fn connect(self) -> io::Result<Connection> {
         let [client, server] = self.sockets(Type::STREAM);
         server.listen(1)?;
         client.connect_timeout(&self.to.into(), QUIET)?;
-        let pair = Pair([client.into(), server.accept()?.0.into()]);
-        pair.0.iter().try_for_each(|end| end.set_nodelay(true))?;
-        pair.exchange().map(|()| pair)
+        let connection = Connection::of(client.into(), TcpListener::from(server).accept()?)?;
+        exchange(&connection).map(|()| connection)
     }
 
     /// Sends a datagram and its answer, with these sizes; returns the sender that the server has seen.
@@ -367,17 +352,7 @@ impl Way<'_> {
     }
 }
 
-/// The client's end of a TCP connection, and the server's.
-struct Pair([TcpStream; 2]);
-
-impl Pair {
-    /// The server speaks first.
-    fn exchange(&self) -> io::Result<()> {
-        let [client, server] = &self.0;
-        for (mut from, mut to) in [(server, client), (client, server)] {
-            from.write_all(&[0; 10_000])?;
-            to.read_exact(&mut [0; 10_000])?;
-        }
-        Ok(())
-    }
+/// More than one segment each way.
+fn exchange(connection: &Connection) -> io::Result<()> {
+    connection.exchange_bytes(10_000)
 }

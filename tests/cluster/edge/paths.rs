@@ -5,9 +5,9 @@ use super::*;
 fn await_path(scene: &Scene, words: &str) {
     let mut said = String::new();
     let is_said = interrupt::wait_until(AGREED, || {
-        said = process::capture(&mut scene.swarm[0].cli(&["doctor", "--format=json"]))
-            .expect("a diagnosis")
-            .stdout;
+        said = scene.swarm[0]
+            .output(&["doctor", "--format=json"])
+            .expect("a diagnosis");
         said.contains(&format!("\"clients of published ports {words}"))
     });
     assert!(is_said.expect("not interrupted"), "{said}");
@@ -20,7 +20,7 @@ fn write(scene: &Scene, rule: &str) {
     }
 }
 
-fn connect_all(scene: &Scene, client: u8) -> Vec<Pair> {
+fn connect_all(scene: &Scene, client: u8) -> Vec<Connection> {
     let pairs = Scene::ways(LOCAL)
         .map(|(family, subject)| scene.connect(subject, family.client(client), family.host(0)));
     pairs.collect::<io::Result<_>>().expect("connections")
@@ -65,9 +65,9 @@ fn the_direct_path_skips_every_ban_and_is_left_without_a_lost_connection() {
 
     await_path(&scene, "pass the host's firewall");
     for pair in others.iter().cycle().take(100) {
-        pair.exchange().expect("an open connection");
+        exchange(pair).expect("an open connection");
     }
-    assert!(banned.iter().all(|pair| pair.exchange().is_err()));
+    assert!(banned.iter().all(|pair| exchange(pair).is_err()));
 }
 
 #[test]
@@ -105,17 +105,13 @@ fn direct_server_return_gives_way_to_a_ban() {
     let early_ban = "PREROUTING -s CLIENT -j DROP";
     write(&scene, &format!("raw -A {early_ban}"));
     for (family, subject) in Scene::ways(LOCAL) {
-        let is_direct = interrupt::wait_until(AGREED, || {
+        let connects = |subject| {
             scene
                 .connect(subject, family.client(2), family.host(0))
                 .is_ok()
-        });
-        assert!(is_direct.expect("not interrupted"));
-        assert!(
-            scene
-                .connect(SINGLE, family.client(2), family.host(0))
-                .is_err()
-        );
+        };
+        eventually(AGREED, "the direct path", || connects(subject));
+        assert!(!connects(SINGLE));
     }
     write(&scene, &format!("raw -D {early_ban}"));
     let [banned, mut others] = [2, 9].map(|client| connect_all(&scene, client));
@@ -123,13 +119,13 @@ fn direct_server_return_gives_way_to_a_ban() {
     write(&scene, "filter -A DOCKER-USER -s CLIENT -j DROP");
 
     await_path(&scene, "pass the host's firewall, because it has bans");
-    assert!(banned.iter().all(|pair| pair.exchange().is_err()));
+    assert!(banned.iter().all(|pair| exchange(pair).is_err()));
     others.extend(connect_all(&scene, 9));
-    let exchange = || others.iter().cycle().take(200).try_for_each(Pair::exchange);
-    exchange().expect("beside the ban");
+    let use_all = || others.iter().cycle().take(200).try_for_each(exchange);
+    use_all().expect("beside the ban");
     write(&scene, "filter -F DOCKER-USER");
     await_path(&scene, "pass the host's firewall, but take the direct path");
-    exchange().expect("after the ban");
+    use_all().expect("after the ban");
 }
 
 #[test]
@@ -152,15 +148,11 @@ fn dockers_containers_and_unusual_datagrams_pass_the_firewall() {
     for subject in BRIDGED..=REMOTE {
         let way = scene.inbound(subject, ipv4.client(2), ipv4.host(0));
         let [_, server] = way.sockets(Type::DGRAM).map(UdpSocket::from);
-        let raw =
-            outside.run(|| Socket::new(Domain::IPV4, Type::RAW, Some(socket2::Protocol::UDP)));
+        let raw = overlay_tests::traffic::raw::open(outside, way.to.ip(), 17).expect("a socket");
         // Without a checksum.
         let datagram = [5000, way.to.port(), 10, 0, 7].map(u16::to_be_bytes);
 
-        raw.expect("outside")
-            .expect("a socket")
-            .send_to(datagram.as_flattened(), &way.to.into())
-            .expect("sent");
+        raw.send_to(datagram.as_flattened(), way.to).expect("sent");
 
         assert_eq!(server.recv(&mut [0; 9]).ok(), Some(2), "{}", way.to);
     }
@@ -173,23 +165,16 @@ fn a_peer_that_never_stops_sending_reaches_each_new_container() {
     let scene = Scene::new("").expect("a scene");
     let (host, outside) = (&scene.swarm[0], scene.outside.namespace());
     for family in FAMILIES {
-        let bind = |namespace: &Namespace, address| {
-            let socket = namespace
-                .run(|| UdpSocket::bind((address, 5060)))
-                .expect("inside")
-                .expect("a socket");
-            socket.set_read_timeout(Some(QUIET)).expect("a limit");
-            socket
-        };
+        let bind = |at: &Namespace, address| at.udp((address, 5060), QUIET).expect("a socket");
         let peer = bind(outside, family.client(2));
         let send = || peer.send_to(b"?", (family.host(0), 5060)).expect("sent");
         let mut neighbours = Vec::new();
         for round in 0..3 {
             let name = format!("{}-{round}", family.iptables);
             send();
-            let container = Container::new(scene.swarm.session(), &name).expect("a container");
-            container
-                .attach(host, "blue", &["--publish=5060:5060/udp"])
+            let (container, _) = scene
+                .swarm
+                .guest_with(0, "blue", &name, &["--publish=5060:5060/udp"])
                 .expect("attached");
             let server = bind(container.namespace(), family.any);
 
@@ -205,12 +190,8 @@ fn a_peer_that_never_stops_sending_reaches_each_new_container() {
             server.recv(&mut [0]).expect(&name);
             container.detach_at_once(host, "blue").expect("detached");
             // It takes the transit address.
-            neighbours.push(
-                scene
-                    .swarm
-                    .guest(0, "blue", &format!("next-{name}"))
-                    .expect("a container"),
-            );
+            let next = scene.swarm.guest(0, "blue", &format!("next-{name}"));
+            neighbours.push(next.expect("a container"));
         }
     }
 }
@@ -243,8 +224,8 @@ fn a_port_changes_hands_with_dockers_routing_mesh_and_keeps_its_connections() {
     let ours = served_by(LOCAL);
     update("--label-add", &format!("{yielded}=9001/tcp"));
     let dockers = served_by(BRIDGED_MESH);
-    ours.exchange().expect("the connection to our task");
+    exchange(&ours).expect("the connection to our task");
     update("--label-rm", yielded);
     served_by(LOCAL);
-    dockers.exchange().expect("the connection through Docker");
+    exchange(&dockers).expect("the connection through Docker");
 }

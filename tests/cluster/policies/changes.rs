@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, TcpStream},
 };
 
-use overlay_tests::Namespace;
+use overlay_tests::{Namespace, words};
 
 use super::{
     BLUE, Member, Scene, TIMEOUT, expect,
@@ -61,13 +61,7 @@ fn a_change_ends_the_connections_that_it_forbids_and_no_others() {
     scene.overlay(0, &["endpoint", "update", "--allow-to=db:80", "api"]);
     scene.overlay(
         0,
-        &[
-            "service",
-            "update",
-            "--allow-from=api:80",
-            "--allow-to=none",
-            "db",
-        ],
+        &words("service update --allow-from=api:80 --allow-to=none db"),
     );
     expect(other.namespace(), db.v4(), Port::Tcp(80), Outcome::Refused);
 
@@ -146,12 +140,7 @@ fn wrong_rules_are_refused_with_the_reason() {
             "only these options can be changed",
         ),
         (
-            &[
-                "service",
-                "create",
-                "--name=web",
-                "--label=overlay.allow-to=",
-            ],
+            &words("service create --name=web --label=overlay.allow-to="),
             "the list is empty",
         ),
         (

@@ -108,9 +108,9 @@ impl Scene {
     }
 
     fn member(&self, place: usize, name: &str, options: &[&str]) -> Member {
-        let container = Container::new(self.swarm.session(), name).expect("a container");
-        let eth0 = container
-            .attach(&self.swarm[place], BLUE, options)
+        let (container, eth0) = self
+            .swarm
+            .guest_with(place, BLUE, name, options)
             .expect("an endpoint");
         Member {
             servers: Servers::start(container.namespace(), &[address("::")]),
@@ -143,8 +143,7 @@ fn address(text: &str) -> IpAddr {
 
 #[track_caller]
 fn eventually(what: &str, condition: impl FnMut() -> bool) {
-    let is_true = interrupt::wait_until(TIMEOUT, condition).expect("not interrupted");
-    assert!(is_true, "{what}");
+    interrupt::eventually(TIMEOUT, what, condition);
 }
 
 /// Waits until a probe has this outcome.

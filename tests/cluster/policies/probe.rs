@@ -78,8 +78,7 @@ impl Servers {
 pub(super) fn connect(from: &Namespace, to: (IpAddr, u16), servers: &[&Servers]) -> [TcpStream; 2] {
     // Probes may wait at the same listener.
     const GREETING: [u8; 5] = *b"hello";
-    let connected = from.run(|| TcpStream::connect_timeout(&to.into(), TIMEOUT));
-    let mut client = connected.expect("the namespace").expect("a connection");
+    let mut client = from.connect(to, TIMEOUT).expect("a connection");
     client.write_all(&GREETING).expect("sent");
     let (mut waiting, mut place) = (Vec::new(), None);
     eventually("it is accepted", || {

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_tests::{Container, Counters, Namespace, traffic::Exchange};
+use overlay_tests::{Counters, Namespace, traffic::Exchange, words};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{
@@ -17,10 +17,9 @@ use super::{
 };
 
 fn socket(namespace: &Namespace, port: u16) -> UdpSocket {
-    let socket = namespace.run(|| UdpSocket::bind(("0.0.0.0", port)));
-    let socket = socket.expect("the namespace").expect("a socket");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    socket
+    namespace
+        .udp(("0.0.0.0", port), PATIENCE)
+        .expect("a socket")
 }
 
 #[test]
@@ -45,11 +44,7 @@ fn fragments_and_streams_pass_in_both_directions_of_an_allowed_flow() {
                 Port::Tcp(80),
                 Outcome::Refused,
             );
-            let exchange = Exchange {
-                client: client.namespace(),
-                server: server.namespace(),
-                address,
-            };
+            let exchange = Exchange::new(client.namespace(), server.namespace(), address);
             exchange.tcp(&[1, 1 << 20]).expect("a stream");
             exchange.udp(&[1, 4000, 30_000]).expect("fragments");
         }
@@ -89,12 +84,7 @@ fn a_busy_flow_opens_no_other_port_and_ends_with_its_rule() {
         };
         scene.overlay(
             0,
-            &[
-                "endpoint",
-                "update",
-                "--allow-from=client:7000/udp",
-                "server",
-            ],
+            &words("endpoint update --allow-from=client:7000/udp server"),
         );
         eventually("the flow", || send()[0] == 100);
         assert_eq!(send(), [100, 0]);
@@ -224,9 +214,9 @@ fn a_published_port_of_another_network_counts_as_the_node_of_its_task() {
     scene.service("shop", &["--publish=8080:80"]);
     let _task = scene.member(1, "task", &["--service=shop"]);
     scene.swarm.network("red", &[]).expect("a network");
-    let client = Container::new(scene.swarm.session(), "client").expect("a container");
-    client
-        .attach(&scene.swarm[0], "red", &[])
+    let (client, _) = scene
+        .swarm
+        .guest_with(0, "red", "client", &[])
         .expect("an endpoint");
     let explain = ["explain", "client", &format!("{}:8080", scene.node(0))];
 

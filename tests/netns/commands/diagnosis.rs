@@ -6,7 +6,7 @@ use anyhow::Result;
 use overlay_tests::{
     Counters, Host, Pair, Single,
     cluster::BLUE_NOBODY,
-    interrupt,
+    eventually, interrupt,
     process::{self, Daemon, tail},
     static_config::Limits,
     traffic::ping,
@@ -251,7 +251,7 @@ fn monitor_prints_a_drop_as_it_happens() {
     assert_eq!(event["network"], "blue", "{event}");
     assert_eq!(event["source"], "10.1.0.99", "{event}");
     let ended = || monitor.ended().expect("a status").is_some();
-    assert!(interrupt::wait_until(TIMEOUT, ended).expect("not interrupted"));
+    eventually(TIMEOUT, "ended", ended);
     assert!(
         tail(&log, 1).contains("the agent stopped"),
         "{}",
@@ -347,7 +347,7 @@ fn explain_finds_what_is_broken() {
 
     ip(&pair.a, "route del 192.0.2.0/24").expect("a route");
     let is_lost = || explain(&pair.a, "one", &two) == stops_at("underlay");
-    assert!(interrupt::wait_until(TIMEOUT, is_lost).expect("not interrupted"));
+    eventually(TIMEOUT, "is lost", is_lost);
 }
 
 #[test]

@@ -5,8 +5,9 @@ use std::{fs, path::Path, process::Command, time::Duration};
 use overlay_tests::{
     Host, Pair, Single,
     cluster::BLUE,
-    interrupt,
+    eventually,
     process::{self, Daemon, tail},
+    words,
 };
 
 use super::names;
@@ -22,7 +23,7 @@ fn shell(host: &Host, options: &[&str], line: &str) -> Command {
 }
 
 fn wait_for(ready: impl FnMut() -> bool) {
-    assert!(interrupt::wait_until(TIMEOUT, ready).expect("not interrupted"));
+    eventually(TIMEOUT, "ready", ready);
 }
 
 #[test]
@@ -57,14 +58,7 @@ fn the_command_has_an_address_and_reaches_other_hosts() {
         "ip -o address show eth0; ping -q -c 2 -i 0.2 {}",
         pair.two.v4()
     );
-    let options = [
-        "--ip",
-        "10.1.0.9",
-        "--mac",
-        "02:00:00:00:00:09",
-        "--name",
-        "worker",
-    ];
+    let options = words("--ip 10.1.0.9 --mac 02:00:00:00:00:09 --name worker");
 
     let printed = process::run(&mut shell(&pair.a, &options, &line)).expect("success");
 

@@ -1,8 +1,8 @@
 //! Rules in `DOCKER-USER` hold for our containers as for one on a bridge, whose port Docker's rules publish.
 
-use std::{net::UdpSocket, time::Instant};
+use std::time::Instant;
 
-use overlay_tests::interrupt;
+use overlay_tests::{eventually, interrupt};
 
 use super::*;
 
@@ -119,71 +119,54 @@ impl<'a> Host<'a> {
     }
 
     /// A connection from the outside to the published port, and one from the container to the outside.
-    fn connect(&self, subject: Subject<'_>, family: usize) -> [Result<Pair>; 2] {
+    fn connect(&self, subject: Subject<'_>, family: usize) -> [Result<Connection>; 2] {
         let (outside, client) = (
             &self.scene.outside.namespace,
             both(&self.scene.outside)[family],
         );
         let published = (both(&self.scene.own)[family], subject.port).into();
-        let inbound = Pair::open(outside, published, (subject.namespace, 80));
+        let inbound = open(outside, published, (subject.namespace, 80));
         if let Ok(pair) = &inbound {
-            assert_eq!(
-                pair.1.peer_addr().expect("a client").ip().to_canonical(),
-                client
-            );
+            assert_eq!(pair.source.ip(), client);
         }
         [
             inbound,
-            Pair::open(subject.namespace, (client, 443).into(), (outside, 443)),
+            open(subject.namespace, (client, 443).into(), (outside, 443)),
         ]
     }
 
     /// What becomes of those, and of a large datagram for the port.
     fn outcomes(&self, subject: Subject<'_>, family: usize) -> Vec<String> {
-        let outcome = |pair: Result<Pair>| match pair.and_then(|pair| pair.exchange()) {
+        let outcome = |pair: Result<Connection>| match pair.and_then(|pair| exchange(&pair)) {
             Ok(()) => "served".to_owned(),
             Err(error) => error.root_cause().to_string(),
         };
         let mut outcomes = self.connect(subject, family).map(outcome).to_vec();
-        let bind = |namespace: &Namespace, port| namespace.run(|| UdpSocket::bind(("::", port)));
-        let server = bind(subject.namespace, 80)
-            .expect("inside")
-            .expect("a server");
-        let client = bind(&self.scene.outside.namespace, 0)
-            .expect("outside")
+        let server = subject.namespace.udp("[::]:80", QUIET).expect("a server");
+        let client = self
+            .scene
+            .outside
+            .namespace
+            .udp("[::]:0", QUIET)
             .expect("a client");
         client
             .send_to(&[0; 3000], (both(&self.scene.own)[family], subject.port))
             .expect("sent");
-        server.set_read_timeout(Some(QUIET)).expect("a limit");
         outcomes.push(format!("{:?}", server.recv(&mut [0; 4000]).ok()));
         outcomes
     }
 }
 
-/// The client's end of a TCP connection, and the server's.
-struct Pair(TcpStream, TcpStream);
+fn open(from: &Namespace, to: SocketAddr, (server, port): (&Namespace, u16)) -> Result<Connection> {
+    let listener = server.listen(("::", port))?;
+    let client = from.connect(to, QUIET)?;
+    client.set_read_timeout(Some(TIMEOUT))?;
+    Ok(Connection::of(client, listener.accept()?)?)
+}
 
-impl Pair {
-    fn open(from: &Namespace, to: SocketAddr, (server, port): (&Namespace, u16)) -> Result<Self> {
-        let listener = server.run(|| TcpListener::bind(("::", port)))??;
-        let client = from.run(|| TcpStream::connect_timeout(&to, QUIET))??;
-        let pair = Self(client, listener.accept()?.0);
-        for stream in [&pair.0, &pair.1] {
-            stream.set_read_timeout(Some(TIMEOUT))?;
-            stream.set_nodelay(true)?;
-        }
-        Ok(pair)
-    }
-
-    /// More than fits the first window.
-    fn exchange(&self) -> Result<()> {
-        for (mut from, mut to) in [(&self.1, &self.0), (&self.0, &self.1)].repeat(8) {
-            from.write_all(&[0; 10_000])?;
-            to.read_exact(&mut [0; 10_000])?;
-        }
-        Ok(())
-    }
+/// More than fits the first window.
+fn exchange(connection: &Connection) -> Result<()> {
+    Ok((0..8).try_for_each(|_| connection.exchange_bytes(10_000))?)
 }
 
 const SERVED: [&str; 3] = ["served", "served", "Some(3000)"];
@@ -239,7 +222,7 @@ fn compare_forms(backend: &str, forms: &[(&[&str], [bool; 3])]) {
                 .iter()
                 .all(|it| host.outcomes(*it, family) == SERVED)
         };
-        assert!(interrupt::wait_until(FOLLOWED, works).expect("not interrupted"));
+        eventually(FOLLOWED, "works", works);
         for (rules, stops) in forms {
             host.set_rules(family, rules);
 
@@ -296,7 +279,7 @@ fn a_ban_ends_open_connections_but_a_list_of_allowed_clients_does_not() {
     let pairs = [0, 1]
         .into_iter()
         .flat_map(|family| host.connect(ours, family));
-    let pairs: Vec<Pair> = pairs.collect::<Result<_>>().expect("connections");
+    let pairs: Vec<Connection> = pairs.collect::<Result<_>>().expect("connections");
     let set_rules = |rules: &[&str]| [0, 1].map(|family| host.set_rules(family, rules));
 
     set_rules(&["-m conntrack --ctstate ESTABLISHED -j RETURN", "-j DROP"]);
@@ -304,7 +287,7 @@ fn a_ban_ends_open_connections_but_a_list_of_allowed_clients_does_not() {
     while Instant::now() < end {
         pairs
             .iter()
-            .try_for_each(Pair::exchange)
+            .try_for_each(exchange)
             .expect("open connections go on");
         thread::sleep(Duration::from_millis(50));
     }
@@ -313,8 +296,8 @@ fn a_ban_ends_open_connections_but_a_list_of_allowed_clients_does_not() {
     thread::scope(|scope| {
         for pair in &pairs {
             scope.spawn(|| {
-                let has_ended = interrupt::wait_until(FOLLOWED, || pair.exchange().is_err());
-                assert!(has_ended.expect("not interrupted"), "{:?}", pair.0);
+                let has_ended = interrupt::wait_until(FOLLOWED, || exchange(pair).is_err());
+                assert!(has_ended.expect("not interrupted"), "{:?}", pair.client);
             });
         }
     });
@@ -328,9 +311,9 @@ fn our_rules_return_after_a_reload_and_open_connections_go_on() {
     let pairs = [0, 1]
         .into_iter()
         .flat_map(|family| host.connect(ours, family));
-    let pairs: Vec<Pair> = pairs.collect::<Result<_>>().expect("connections");
-    let exchange = || pairs.iter().try_for_each(Pair::exchange);
-    exchange().expect("before");
+    let pairs: Vec<Connection> = pairs.collect::<Result<_>>().expect("connections");
+    let use_all = || pairs.iter().try_for_each(exchange);
+    use_all().expect("before");
     let saved = host
         .programs
         .each_ref()
@@ -346,14 +329,13 @@ fn our_rules_return_after_a_reload_and_open_connections_go_on() {
         write(namespace, &format!("{program}-restore"), &rules).expect("restored");
     }
     host.await_own_rules(4).expect("behind Docker's");
-    exchange().expect("after a reload");
+    use_all().expect("after a reload");
     scene.check().expect("everything else");
 
     let strict =
         "table inet own { chain strict { type filter hook forward priority 0; policy drop; }; }";
     namespace.exec(NFT, &[strict]).expect("another firewall");
-    let is_open = interrupt::wait_until(FOLLOWED, || host.outcomes(ours, 0) == SERVED);
-    assert!(is_open.expect("not interrupted"));
+    eventually(FOLLOWED, "is open", || host.outcomes(ours, 0) == SERVED);
 
     drop(host);
     scene.host.stop_agent().expect("stopped");

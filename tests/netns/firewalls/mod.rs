@@ -4,26 +4,22 @@ mod docker_user;
 
 use std::{
     io::{Read as _, Write as _},
-    net::{IpAddr, SocketAddr, TcpListener, TcpStream},
-    process::Stdio,
+    net::SocketAddr,
     thread,
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
 use overlay_tests::{
-    Binaries, Container, Host, Machine, Namespace, Session, Underlay, Wiring,
+    Container, Host, Machine, Namespace, Session, Underlay, Wiring,
     cluster::{self, BLUE, Guest},
     names::query_at,
+    process,
     reach::in_parts,
-    traffic::{Order, Ping, UdpServer},
-    underlay::{Families, Shape},
+    traffic::{Connection, Order, Ping, UdpServer, sockets::TIMEOUT},
 };
 
-use crate::scene::{answers, exchange_all, exchange_messages};
-
-/// Longer than any step here.
-const TIMEOUT: Duration = Duration::from_secs(5);
+use crate::scene::{answers, both, exchange_all, exchange_messages};
 
 /// Programs that take rules from their standard input.
 const IPTABLES: &str = "iptables-restore";
@@ -48,20 +44,13 @@ struct Scene {
 
 impl Scene {
     fn new() -> Result<Self> {
-        let session = Session::for_test()?;
-        let wiring = Wiring {
-            families: Families::Dual,
-            shape: Shape::Switch,
-            ..Wiring::default()
-        };
-        let underlay = Underlay::build(&session, "u", &["a", "b", "x"], wiring)?;
+        let (session, underlay) = Underlay::for_test(&["a", "b", "x"], Wiring::dual())?;
         let [a, b, outside] = underlay.machines() else {
             bail!("three machines");
         };
         let config = cluster::config(&underlay.machines()[..2]);
-        let binaries = Binaries::find()?;
-        let host = Host::start(&session, "a", a, &config, &binaries)?;
-        let other = Host::start(&session, "b", b, &config, &binaries)?;
+        let host = Host::for_test(&session, a, &config)?;
+        let other = Host::for_test(&session, b, &config)?;
         let web = Container::new(&session, "web")?;
         web.attach(
             &host,
@@ -102,7 +91,9 @@ impl Scene {
             (self.host.namespace(), &local),
         ] {
             for address in addresses {
-                let asked = self.ask_web(from, *address);
+                let listener = self.web.namespace().listen("[::]:80")?;
+                let asked = Connection::open(from, (*address, 8080), &listener)
+                    .and_then(|it| it.exchange());
                 asked.with_context(|| format!("port 8080 of {address} from {}", from.name()))?;
             }
         }
@@ -126,31 +117,6 @@ impl Scene {
         Ok(())
     }
 
-    /// A request to the published port.
-    fn ask_web(&self, from: &Namespace, address: IpAddr) -> Result<()> {
-        let listener = self
-            .web
-            .namespace()
-            .run(|| TcpListener::bind("[::]:80"))??;
-        let server = thread::spawn(move || -> Result<()> {
-            let (mut stream, _) = listener.accept()?;
-            Ok(stream.write_all(b"hello")?)
-        });
-        let asked = from.run(|| TcpStream::connect_timeout(&(address, 8080).into(), TIMEOUT))?;
-        if asked.is_err() {
-            // Ends the server.
-            let own = self.web.namespace();
-            drop(own.run(|| TcpStream::connect("127.0.0.1:80")));
-        }
-        let mut text = String::new();
-        let mut stream = asked?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.read_to_string(&mut text)?;
-        server.join().expect("no panic")?;
-        ensure!(text == "hello", "{text:?}");
-        Ok(())
-    }
-
     /// Removes the tables of others, not ours.
     fn remove_rules(&self) -> Result<()> {
         let tables = self.host.namespace().exec(NFT, &["list", "tables"])?;
@@ -162,23 +128,13 @@ impl Scene {
     }
 }
 
-fn both(machine: &Machine) -> [IpAddr; 2] {
-    let v4 = machine.v4.expect("an IPv4 address");
-    let v6 = machine.v6.expect("an IPv6 address");
-    [v4.into(), v6.into()]
-}
-
 /// Writes rules with a program that reads them from its standard input.
 fn write(namespace: &Namespace, program: &str, rules: &str) -> Result<()> {
     let mut command = namespace.command(program);
     if program == NFT {
         command.args(["-f", "-"]);
     }
-    let mut child = command.stdin(Stdio::piped()).spawn()?;
-    let input = child.stdin.take().context("an input")?;
-    { input }.write_all(rules.as_bytes())?;
-    ensure!(child.wait()?.success(), "{program} refuses the rules");
-    Ok(())
+    process::feed(&mut command, rules).map(drop)
 }
 
 #[test]
@@ -271,10 +227,9 @@ fn the_doctor_names_the_rule_that_stops_something() {
         );
         write(scene.host.namespace(), NFT, &table).expect("written");
 
-        let mut command = scene.host.cli(&["doctor"]);
-        let said = overlay_tests::process::capture(&mut command).expect("a diagnosis");
+        let said = scene.host.output(&["doctor"]).expect("a diagnosis");
 
-        let said = said.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+        let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
         for words in expected
             .iter()
             .chain(&["chain strict", "table inet theirs"])
@@ -300,9 +255,8 @@ fn the_doctor_names_rules_that_never_see_a_container() {
     host.ip(&[format!("rule add from {source} priority 700 lookup 51820")])
         .expect("a routing rule");
 
-    let said = overlay_tests::process::capture(&mut scene.host.cli(&["doctor"]));
+    let said = scene.host.output(&["doctor"]).expect("a diagnosis");
 
-    let said = said.expect("a diagnosis").stdout;
     let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
     for words in [
         "`-i docker0 -j DROP`",

@@ -18,11 +18,7 @@ fn answers_arrive_if_the_hosts_card_verifies_no_checksums() {
     offload(scene.host.namespace(), "rx off");
 
     for address in both(&scene.outside) {
-        let exchange = overlay_tests::traffic::Exchange {
-            client: guest.namespace(),
-            server: &scene.outside.namespace,
-            address,
-        };
+        let exchange = Exchange::new(guest.namespace(), &scene.outside.namespace, address);
         exchange
             .udp(&[48, 100, 512, 1200].repeat(30))
             .expect("echoed");
@@ -42,11 +38,7 @@ fn packets_that_may_be_fragmented_stay_so_and_arrive_in_any_size() {
     let strict = "table ip strict { chain in { type filter hook input priority 0; \
                   ip protocol icmp drop; ip frag-off & 0x4000 != 0 drop; }; }";
     nft(outside, strict).expect("a deaf server");
-    let exchange = overlay_tests::traffic::Exchange {
-        client: guest.namespace(),
-        server: outside,
-        address,
-    };
+    let exchange = Exchange::new(guest.namespace(), outside, address);
 
     exchange
         .udp(&[[100; 80].as_slice(), &[1422, 1423, 1472, 1473, 9000]].concat())
@@ -88,14 +80,11 @@ fn merged_segments_arrive() {
         .namespace()
         .ip(&["route add 198.51.100.2 via 10.1.0.1 advmss 8000"])
         .expect("long segments");
-    let listener = listen(outside, [198, 51, 100, 2].into()).expect("a server");
-    let connection = Connection::open(guest.namespace(), None, &listener);
+    let listener = listen(outside, [198, 51, 100, 2].into());
+    let connection = open(guest.namespace(), 0, &listener);
 
     for _ in 0..100 {
-        (&connection.server).write_all(&[7; 6000]).expect("sent");
-        (&connection.client)
-            .read_exact(&mut [0; 6000])
-            .expect("received");
+        sockets::pass(&connection.server, &connection.client, 6000).expect("received");
     }
 }
 

@@ -1,5 +1,7 @@
 //! The host's kernel sees every packet of a connection, however busy or idle it is.
 
+use overlay_tests::{eventually, traffic::raw};
+
 use super::*;
 use crate::torrent::Torrent;
 
@@ -29,22 +31,15 @@ fn all_packets_of_a_busy_connection_pass_the_hosts_rules() {
     let outside = &scene.outside.namespace;
 
     for address in both(&scene.outside) {
-        let listener = listen(outside, address).expect("a server");
-        let connection = Connection::open(guest.namespace(), None, &listener);
+        let listener = listen(outside, address);
+        let connection = open(guest.namespace(), 0, &listener);
         let (client, server) = (
             udp(guest.namespace(), any(address, 0)),
             udp(outside, (address, 0).into()),
         );
-        let datagrams = || {
-            client
-                .send_to(b"?", server.local_addr().unwrap())
-                .expect("sent");
-            let (_, source) = server.recv_from(&mut [0]).expect("received");
-            server.send_to(b"!", source).expect("answered");
-            client.recv(&mut [0]).expect("an answer");
-        };
+        let datagrams = || _ = source_of(&client, &server);
 
-        let exchanges = [&datagrams as &dyn Fn(), &|| connection.exchange()];
+        let exchanges = [&datagrams as &dyn Fn(), &|| exchange(&connection)];
         for exchange in exchanges {
             let before = seen_by_rules(scene.host.namespace());
             (0..MESSAGES).for_each(|_| exchange());
@@ -116,41 +111,17 @@ fn a_connection_that_was_busy_may_be_idle() {
             .sysctl(&key, &seconds.to_string())
             .expect("a timeout");
     }
-    let listeners =
-        both(&scene.outside).map(|at| listen(&scene.outside.namespace, at).expect("a server"));
+    let listeners = both(&scene.outside).map(|at| listen(&scene.outside.namespace, at));
     let busy = |listener| {
-        let connection = Connection::open(guest.namespace(), None, listener);
-        (0..2000).for_each(|_| connection.exchange());
+        let connection = open(guest.namespace(), 0, listener);
+        (0..2000).for_each(|_| exchange(&connection));
         connection
     };
     let connections: Vec<Connection> = listeners.iter().cycle().take(8).map(busy).collect();
 
     interrupt::pause(Duration::from_secs(TROUBLED + 1)).expect("not interrupted");
 
-    connections.iter().for_each(Connection::exchange);
-}
-
-#[test]
-fn connections_lose_no_segment_without_the_agent() {
-    let mut scene = Scene::new();
-    let guest = scene.guest("one");
-    let outside = &scene.outside.namespace;
-    let connections = both(&scene.outside).map(|at| {
-        let connection = Connection::open(
-            guest.namespace(),
-            None,
-            &listen(outside, at).expect("a server"),
-        );
-        (0..10).for_each(|_| connection.exchange());
-        connection
-    });
-
-    scene.host.kill_agent().expect("killed");
-    interrupt::pause(Duration::from_secs(3)).expect("not interrupted");
-
-    for connection in &connections {
-        (0..100).for_each(|_| connection.exchange());
-    }
+    connections.iter().for_each(exchange);
 }
 
 #[test]
@@ -162,21 +133,19 @@ fn an_idle_connection_keeps_its_port() {
     let (one, two) = (scene.guest("one"), scene.guest("two"));
     let key = "net.netfilter.nf_conntrack_tcp_timeout_syn_recv";
     scene.host.namespace().sysctl(key, "1").expect("a timeout");
-    let listeners =
-        both(&scene.outside).map(|at| listen(&scene.outside.namespace, at).expect("a server"));
-    let open = |guest: &Guest| {
-        let open = |listener| Connection::open(guest.namespace(), Some(20_000), listener);
-        listeners.each_ref().map(open)
+    let listeners = both(&scene.outside).map(|at| listen(&scene.outside.namespace, at));
+    let open_both = |guest: &Guest| {
+        listeners
+            .each_ref()
+            .map(|to| open(guest.namespace(), 20_000, to))
     };
-    let idle = open(&one);
+    let idle = open_both(&one);
 
-    let are_kept = interrupt::wait_until(6 * TIMEOUT, || kept(&scene, 20_000) == 2);
-
-    assert!(are_kept.expect("not interrupted"));
-    for (first, second) in idle.iter().zip(open(&two)) {
-        assert_ne!(first.source(), second.source());
-        first.exchange();
-        second.exchange();
+    eventually(6 * TIMEOUT, "are kept", || kept(&scene, 20_000) == 2);
+    for (first, second) in idle.iter().zip(open_both(&two)) {
+        assert_ne!(first.source, second.source);
+        exchange(first);
+        exchange(&second);
     }
 }
 
@@ -197,23 +166,19 @@ fn ports_are_kept_while_the_agent_is_stopped() {
     }
     let mut scene = Scene::new();
     let guest = scene.guest("one");
-    let listeners =
-        both(&scene.outside).map(|at| listen(&scene.outside.namespace, at).expect("a server"));
-    let open = |port| {
+    let listeners = both(&scene.outside).map(|at| listen(&scene.outside.namespace, at));
+    let open_both = |port| {
         listeners
             .each_ref()
-            .map(|to| Connection::open(guest.namespace(), Some(port), to))
+            .map(|to| open(guest.namespace(), port, to))
     };
 
-    let before = open(20_000);
+    let before = open_both(20_000);
     scene.host.stop_agent().expect("stopped");
-    let meanwhile = open(20_001);
+    let meanwhile = open_both(20_001);
 
     assert_eq!([20_000, 20_001].map(|port| kept(&scene, port)), [2, 2]);
-    before
-        .iter()
-        .chain(&meanwhile)
-        .for_each(Connection::exchange);
+    before.iter().chain(&meanwhile).for_each(exchange);
 }
 
 #[test]
@@ -247,40 +212,28 @@ fn a_stale_reset_ends_no_connection_however_long_the_silence() {
     let scene = Scene::with(|config| config.timeouts(&[("tcp_closing", "1s")]));
     let guest = scene.guest("one");
     let (outside, [server, _]) = (&scene.outside.namespace, both(&scene.outside));
-    let listener = listen(outside, server).expect("a server");
-    let connection = Connection::open(guest.namespace(), None, &listener);
-    connection.exchange();
-    let (from, to) = (listener.local_addr().expect("a port"), connection.source());
+    let listener = listen(outside, server);
+    let connection = open(guest.namespace(), 0, &listener);
+    exchange(&connection);
+    let (from, to) = (listener.local_addr().expect("a port"), connection.source);
 
     scene
         .host
         .namespace()
         .sysctl("net.netfilter.nf_conntrack_tcp_timeout_close", "1")
         .expect("a timeout");
-    outside.run(|| send_reset(from, to)).expect("the namespace");
+    send_reset(outside, from, to).expect("a reset");
     interrupt::pause(Duration::from_secs(5)).expect("not interrupted");
 
-    connection.exchange();
+    exchange(&connection);
 }
 
-/// Its sequence number is 0. IPv4 only.
-fn send_reset(from: SocketAddr, to: SocketAddr) {
-    use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
-
-    let mut header = [from.port(), to.port(), 0, 0, 0, 0, 0x5004, 0, 0, 0];
-    let words = [from, to].into_iter().flat_map(|end| match end.ip() {
-        IpAddr::V4(address) => [address.to_bits() >> 16, address.to_bits() & 0xffff],
-        IpAddr::V6(_) => panic!("{end} is not IPv4"),
-    });
-    let sum: u32 = words.chain([6, 20]).chain(header.map(u32::from)).sum();
-    header[8] = !((sum % 0xffff) as u16);
-    let raw = socket(
-        AddressFamily::Inet,
-        SockType::Raw,
-        SockFlag::SOCK_CLOEXEC,
-        SockProtocol::Tcp,
-    );
-    let sent = UdpSocket::from(raw.expect("a socket"))
-        .send_to(header.map(u16::to_be_bytes).as_flattened(), (to.ip(), 0));
-    sent.expect("a reset");
+/// Its sequence number is 0.
+fn send_reset(namespace: &Namespace, from: SocketAddr, to: SocketAddr) -> Result<()> {
+    let ip = etherparse::PacketBuilder::ip(raw::ip_header(from.ip(), to.ip())?);
+    let mut packet = Vec::new();
+    ip.tcp(from.port(), to.port(), 0, 0)
+        .rst()
+        .write(&mut packet, &[])?;
+    raw::send(namespace, &[packet])
 }

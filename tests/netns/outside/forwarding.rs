@@ -1,5 +1,6 @@
 //! A host that only forwards for its containers' sake stays a host.
 
+use overlay_tests::eventually;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::*;
@@ -65,11 +66,7 @@ fn the_host_routes_for_others_only_when_its_administrator_says_so() {
     let guest = scene.guest("one");
     let others = [beyond, both(&scene.outside)].concat();
     let await_reply = |from, to| {
-        assert!(
-            interrupt::wait_until(TIMEOUT, || lost(from, to).received == 1)
-                .expect("not interrupted"),
-            "{to}"
-        );
+        eventually(TIMEOUT, to, || lost(from, to).received == 1);
     };
 
     for address in bridged {

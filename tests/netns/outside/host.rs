@@ -1,6 +1,6 @@
 //! What containers get from their host: its `IPsec` policies, and its agent's DNS server.
 
-use std::{net::UdpSocket, time::Duration};
+use std::time::Duration;
 
 use super::{DNS, Scene, TIMEOUT, both};
 use crate::scene::Inbox;
@@ -13,12 +13,8 @@ fn the_hosts_outbound_policies_apply_to_what_containers_send_to_the_outside() {
     let inbox = Inbox::of(&scene.outside.namespace);
     let delivered = || {
         for address in both(&scene.outside) {
-            let send = || UdpSocket::bind("[::]:0")?.send_to(b"?", (address, Inbox::PORT));
-            guest
-                .namespace()
-                .run(send)
-                .expect("the namespace")
-                .expect("sent");
+            let socket = guest.namespace().udp("[::]:0", TIMEOUT).expect("a socket");
+            socket.send_to(b"?", (address, Inbox::PORT)).expect("sent");
         }
         inbox.count()
     };
@@ -40,13 +36,11 @@ fn dns_stops_with_the_agent_and_returns_with_it_while_traffic_goes_on() {
     let mut scene = Scene::new();
     let guest = scene.guest("one");
     let is_answered = |patience| {
-        let ask = || {
-            let socket = UdpSocket::bind("0.0.0.0:0")?;
-            socket.set_read_timeout(Some(patience))?;
-            socket.send_to(QUERY, (DNS, 53))?;
-            socket.recv(&mut [0; 512])
-        };
-        guest.namespace().run(ask).expect("the namespace").is_ok()
+        let socket = guest
+            .namespace()
+            .udp("0.0.0.0:0", patience)
+            .expect("a socket");
+        socket.send_to(QUERY, (DNS, 53)).is_ok() && socket.recv(&mut [0; 512]).is_ok()
     };
     assert!(is_answered(TIMEOUT));
 

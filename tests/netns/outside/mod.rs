@@ -9,23 +9,25 @@ mod upkeep;
 
 use std::{
     io::{Read as _, Write as _},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
-    thread,
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use overlay_tests::{
     Binaries, Container, Counters, Host, Machine, Namespace, Session, StaticConfig, Underlay,
     cluster::{BLUE, Guest, RED},
     interrupt,
     static_config::{Attach, Network, Node},
-    traffic::{Fragmentation, Ping, PingCount},
+    traffic::{
+        Connection, Exchange, Fragmentation, Ping, PingCount, any,
+        sockets::{self, TIMEOUT},
+    },
     underlay::Families,
 };
 
 use crate::{
-    scene::{answers, exchange_messages, wire},
+    scene::{answers, both, exchange_messages, wire},
     traces::Traces,
 };
 
@@ -34,9 +36,6 @@ const DARK: &str = "dark";
 
 const POOL: &str = "250.111.0.0/16";
 const DNS: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
-
-/// Longer than any step here.
-const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A host with an agent, and a machine outside the cluster.
 struct Scene {
@@ -60,9 +59,8 @@ impl Scene {
 
     /// The agent does not run yet. Forwarding is forbidden by two firewalls of different kinds and by the kernel.
     fn idle(change: impl FnOnce(StaticConfig) -> StaticConfig) -> Self {
-        let session = Session::for_test().expect("a session");
-        let underlay =
-            Underlay::build(&session, "u", &["a", "x"], wire(Families::Dual)).expect("an underlay");
+        let (session, underlay) =
+            Underlay::for_test(&["a", "x"], wire(Families::Dual)).expect("an underlay");
         let [own, outside] = underlay.machines() else {
             panic!("two machines");
         };
@@ -139,12 +137,6 @@ impl Scene {
     }
 }
 
-fn both(machine: &Machine) -> [IpAddr; 2] {
-    let v4 = machine.v4.expect("an IPv4 address");
-    let v6 = machine.v6.expect("an IPv6 address");
-    [v4.into(), v6.into()]
-}
-
 fn forbid_forwarding(namespace: &Namespace) -> Result<()> {
     namespace.sysctl("net.ipv4.ip_forward", "0")?;
     namespace.sysctl("net.ipv6.conf.all.forwarding", "0")?;
@@ -175,7 +167,21 @@ fn lost(namespace: &Namespace, to: IpAddr) -> PingCount {
 fn containers_reach_the_outside_where_nothing_is_forwarded() {
     let scene = Scene::new();
     let guest = scene.guest("one");
+    for check in [
+        only_the_way_out_is_taken,
+        a_host_and_its_containers_reach_each_other,
+        a_container_cannot_send_vxlan_in_the_hosts_name,
+        large_packets_are_fragmented_and_put_together,
+        link_local_ipv4_addresses_are_reached_on_the_host_and_beyond,
+        bridged_packets_that_pass_iptables_change_nothing,
+        the_first_network_keeps_the_default_route,
+    ] {
+        check(&scene, &guest);
+    }
+    two_tenants_with_one_address_and_port_talk_at_once(&scene);
+}
 
+fn only_the_way_out_is_taken(scene: &Scene, guest: &Guest) {
     let [counted] = Counters::during([&scene.host], || scene.exchange_all(guest.namespace()))
         .expect("containers reach the outside");
 
@@ -194,24 +200,16 @@ fn containers_reach_the_outside_by_filters_of_a_discipline() {
     assert_eq!(scene.audit(), [""; 0]);
 }
 
-#[test]
-fn bridged_packets_that_pass_iptables_change_nothing() {
-    let scene = Scene::new();
+fn bridged_packets_that_pass_iptables_change_nothing(scene: &Scene, guest: &Guest) {
     let namespace = scene.host.namespace();
     let knob = "net.bridge.bridge-nf-call-iptables";
     if namespace.exec("sysctl", &["-n", knob]).is_ok() {
         namespace.sysctl(knob, "1").expect("set");
     }
-    let guest = scene.guest("one");
-
     scene.exchange_all(guest.namespace()).expect("reached");
 }
 
-#[test]
-fn large_packets_are_fragmented_and_put_together() {
-    let scene = Scene::new();
-    let guest = scene.guest("one");
-
+fn large_packets_are_fragmented_and_put_together(scene: &Scene, guest: &Guest) {
     for address in both(&scene.outside) {
         // The first request may be lost while the sender learns the path MTU.
         let ping = |count| Ping {
@@ -231,10 +229,7 @@ fn large_packets_are_fragmented_and_put_together() {
     answers(allowed).expect("fragments without the bit against them arrive");
 }
 
-#[test]
-fn link_local_ipv4_addresses_are_reached_on_the_host_and_beyond() {
-    let scene = Scene::new();
-    let guest = scene.guest("one");
+fn link_local_ipv4_addresses_are_reached_on_the_host_and_beyond(scene: &Scene, guest: &Guest) {
     let (host, outside) = (scene.host.namespace(), &scene.outside.namespace);
     host.ip(&[
         "address add 169.254.77.7/32 dev lo",
@@ -269,59 +264,34 @@ fn containers_in_a_second_subnet_reach_the_outside() {
     scene.exchange_all(guest.namespace()).expect("answers");
 }
 
-#[test]
-fn two_tenants_with_one_address_and_port_talk_at_once() {
-    let scene = Scene::new();
-    let blue = scene.container("blue-one", BLUE, &["--ip", "10.1.0.9"]);
-    let red = scene.container("red-one", RED, &["--ip", "10.1.0.9"]);
-    let outside = both(&scene.outside)[0];
-    let server = listen(&scene.outside.namespace, outside).expect("a server");
-    let address = server.local_addr().expect("an address");
+fn two_tenants_with_one_address_and_port_talk_at_once(scene: &Scene) {
+    let tenants = [BLUE, RED].map(|it| scene.container(it, it, &["--ip", "10.1.0.9"]));
+    let ([own, _], [outside, _]) = (both(&scene.own), both(&scene.outside));
+    let listener = listen(&scene.outside.namespace, outside);
+    let server = udp(&scene.outside.namespace, (outside, 5353).into());
 
-    let clients = [(&blue, "blue"), (&red, "red")].map(|(container, payload)| {
-        let mut client = connect(container.namespace(), Some(40_000), address).expect("connected");
-        let (mut accepted, _) = server.accept().expect("a client");
-        accepted.set_read_timeout(Some(TIMEOUT)).expect("set");
-        client.write_all(payload.as_bytes()).expect("sent");
-        let mut received = vec![0; payload.len()];
-        accepted.read_exact(&mut received).expect("received");
-        assert_eq!(received, payload.as_bytes());
-        (client, accepted, payload)
-    });
-    // Both connections are open now, and both replies go to one address and port.
-    for (mut client, mut accepted, payload) in clients {
-        accepted.write_all(payload.as_bytes()).expect("answered");
-        let mut received = vec![0; payload.len()];
-        client.read_exact(&mut received).expect("received");
-        assert_eq!(received, payload.as_bytes());
-    }
-    let udp = |container: &Container| {
-        let socket = container
-            .namespace()
-            .run(|| UdpSocket::bind(("10.1.0.9", 40_001)));
-        socket.expect("a thread").expect("a socket")
-    };
-    let sockets = [udp(&blue), udp(&red)];
-    let echo = scene
-        .outside
-        .namespace
-        .run(|| UdpSocket::bind((outside, 5353)));
-    let echo = echo.expect("a thread").expect("a socket");
-    echo.set_read_timeout(Some(TIMEOUT)).expect("set");
-    let mut room = [0; 1];
-    let mut senders = Vec::new();
-    for (number, socket) in (0_u8..).zip(&sockets) {
-        socket.set_read_timeout(Some(TIMEOUT)).expect("set");
-        socket.send_to(&[number], (outside, 5353)).expect("sent");
-        let (_, sender) = echo.recv_from(&mut room).expect("received");
-        senders.push((room[0], sender));
-    }
-    for (number, sender) in senders {
-        echo.send_to(&[number], sender).expect("answered");
-        sockets[usize::from(number)]
-            .recv_from(&mut room)
-            .expect("received");
-        assert_eq!(room[0], number);
+    let connections = tenants
+        .each_ref()
+        .map(|it| open(it.namespace(), 40_000, &listener));
+    let sockets = tenants
+        .each_ref()
+        .map(|it| udp(it.namespace(), any(outside, 40_001)));
+
+    // Both have sent before either gets its reply, which goes to the same address and port.
+    connections.iter().for_each(exchange);
+    for round in 0..100 {
+        let senders = [0, 1].map(|tenant| {
+            sockets[tenant]
+                .send_to(b"?", (outside, 5353))
+                .expect("sent");
+            server.recv_from(&mut [0]).expect("received").1
+        });
+        for ((tenant, sender), socket) in (0..).zip(senders).zip(&sockets) {
+            let mut reply = [0; 2];
+            server.send_to(&[tenant, round], sender).expect("sent");
+            socket.recv(&mut reply).expect("received");
+            assert_eq!((sender.ip(), reply), (own, [tenant, round]));
+        }
     }
 }
 
@@ -354,26 +324,12 @@ fn an_internal_network_has_no_external_access_but_dns() {
         panic!("no transit addresses");
     };
     assert_eq!(lost(scene.host.namespace(), transit).received, 0);
-    let server = scene.host.namespace().run(|| UdpSocket::bind((DNS, 53)));
-    let server = server.expect("a thread").expect("a socket");
-    let client = dark.namespace().run(|| UdpSocket::bind("0.0.0.0:0"));
-    let client = client.expect("a thread").expect("a socket");
-    for socket in [&server, &client] {
-        socket.set_read_timeout(Some(TIMEOUT)).expect("set");
-    }
-    client.send_to(b"?", (DNS, 53)).expect("asked");
-    let mut room = [0; 1];
-    let (_, source) = server.recv_from(&mut room).expect("a question");
-    assert_eq!(source.ip(), transit);
-    server.send_to(b"!", source).expect("answered");
-    client.recv_from(&mut room).expect("an answer");
-    assert_eq!(room, *b"!");
+    let server = udp(scene.host.namespace(), (DNS, 53).into());
+    let client = udp(dark.namespace(), any(outside, 0));
+    assert_eq!(source_of(&client, &server).ip(), transit);
 }
 
-#[test]
-fn a_host_and_its_containers_reach_each_other() {
-    let scene = Scene::new();
-    let guest = scene.guest("one");
+fn a_host_and_its_containers_reach_each_other(scene: &Scene, guest: &Guest) {
     let transit = scene.transit("one");
     assert_eq!(transit[0].to_string(), "250.111.0.1");
 
@@ -386,9 +342,12 @@ fn a_host_and_its_containers_reach_each_other() {
         let inside = guest.eth0.addresses().into_iter();
         let mut inside = inside.filter(|address| address.is_ipv4() == own.is_ipv4());
         let inside = inside.next().expect("an address");
-        let server = listen(guest.namespace(), inside).expect("a server");
+        let server = listen(guest.namespace(), inside);
         let port = server.local_addr().expect("an address").port();
-        connect(scene.host.namespace(), None, (transit, port).into())
+        scene
+            .host
+            .namespace()
+            .connect((transit, port), TIMEOUT)
             .expect("TCP to the container");
     }
 }
@@ -433,21 +392,14 @@ fn nobody_else_uses_transit_addresses() {
     drop(two);
 }
 
-#[test]
-fn a_container_cannot_send_vxlan_in_the_hosts_name() {
-    let scene = Scene::new();
-    let guest = scene.guest("one");
+fn a_container_cannot_send_vxlan_in_the_hosts_name(scene: &Scene, guest: &Guest) {
     let [outside, _] = both(&scene.outside);
     let victim = scene
         .outside
         .namespace
-        .run(|| UdpSocket::bind((outside, 4789)));
-    let victim = victim.expect("a thread").expect("a socket");
-    victim
-        .set_read_timeout(Some(Duration::from_millis(300)))
-        .expect("set");
-    let sender = guest.namespace().run(|| UdpSocket::bind("0.0.0.0:0"));
-    let sender = sender.expect("a thread").expect("a socket");
+        .udp((outside, 4789), Duration::from_millis(300));
+    let victim = victim.expect("a socket");
+    let sender = udp(guest.namespace(), any(outside, 0));
 
     let [counted] = Counters::during([&scene.host], || {
         sender.send_to(&[8; 100], (outside, 4789))?;
@@ -545,9 +497,10 @@ fn the_commands_show_the_external_access() {
         explained.contains("translated to transit address 250.111.0.1"),
         "{explained}"
     );
-    let refused =
-        overlay_tests::process::capture(&mut scene.host.cli(&["explain", "dark-one", &outside]));
-    let refused = refused.expect("an explanation").stdout;
+    let refused = scene
+        .host
+        .output(&["explain", "dark-one", &outside])
+        .expect("an explanation");
     assert!(refused.contains("internal"), "{refused}");
     let healthy = scene.host.overlay(&["doctor"]).expect("a diagnosis");
     assert!(healthy.contains("way out"), "{healthy}");
@@ -557,15 +510,17 @@ fn the_commands_show_the_external_access() {
         .namespace()
         .exec("iptables", &["-P", "OUTPUT", "DROP"])
         .expect("a policy");
-    let worried = overlay_tests::process::capture(&mut scene.host.cli(&["doctor"]));
-    assert!(worried.expect("a diagnosis").stdout.contains("OUTPUT"));
+    assert!(
+        scene
+            .host
+            .output(&["doctor"])
+            .expect("a diagnosis")
+            .contains("OUTPUT")
+    );
     drop(guest);
 }
 
-#[test]
-fn the_first_network_keeps_the_default_route() {
-    let scene = Scene::new();
-    let guest = scene.guest("one");
+fn the_first_network_keeps_the_default_route(scene: &Scene, guest: &Guest) {
     guest.attach(&scene.host, DARK, &[]).expect("attached");
 
     let routes = guest.exec("ip", &["route"]).expect("routes");
@@ -577,12 +532,6 @@ fn the_first_network_keeps_the_default_route() {
     );
     assert_eq!(routes.matches("default").count(), 1, "{routes}");
     scene.exchange_all(guest.namespace()).expect("reached");
-}
-
-fn listen(namespace: &Namespace, address: IpAddr) -> Result<TcpListener> {
-    namespace
-        .run(|| TcpListener::bind((address, 0)))?
-        .context("listening")
 }
 
 /// Whether the kernel has a feature that not all have, and says so if it has not. Any other error fails the test.
@@ -606,75 +555,27 @@ fn has_conntrack_netlink() -> bool {
     })
 }
 
-fn any(family_of: IpAddr, port: u16) -> SocketAddr {
-    match family_of {
-        IpAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, port).into(),
-        IpAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, port).into(),
-    }
+fn listen(namespace: &Namespace, address: IpAddr) -> TcpListener {
+    namespace.listen((address, 0)).expect("a server")
 }
 
 fn udp(namespace: &Namespace, at: SocketAddr) -> UdpSocket {
-    let socket = namespace.run(|| UdpSocket::bind(at));
-    let socket = socket.expect("the namespace").expect("a socket");
-    socket.set_read_timeout(Some(TIMEOUT)).expect("a limit");
-    socket
+    namespace.udp(at, TIMEOUT).expect("a socket")
 }
 
-/// Both ends of a TCP connection.
-struct Connection {
-    client: TcpStream,
-    server: TcpStream,
+/// A connection from this source port, or from any for 0.
+fn open(client: &Namespace, port: u16, listener: &TcpListener) -> Connection {
+    let to = listener.local_addr().expect("an address");
+    let client = client.connect_from(port, to, TIMEOUT).expect("connected");
+    Connection::of(client, listener.accept().expect("a client")).expect("a connection")
 }
 
-impl Connection {
-    fn open(client: &Namespace, port: Option<u16>, listener: &TcpListener) -> Self {
-        let client =
-            connect(client, port, listener.local_addr().expect("an address")).expect("connected");
-        let (server, _) = listener.accept().expect("a client");
-        server.set_read_timeout(Some(TIMEOUT)).expect("a limit");
-        Self { client, server }
-    }
-
-    /// The client, as the server sees it.
-    fn source(&self) -> SocketAddr {
-        self.server.peer_addr().expect("a client")
-    }
-
-    /// The server speaks first: only a connection that is still tracked lets it.
-    fn exchange(&self) {
-        for (mut from, mut to) in [(&self.server, &self.client), (&self.client, &self.server)] {
-            from.write_all(b"word").expect("sent");
-            to.read_exact(&mut [0; 4]).expect("received");
-        }
-    }
+#[track_caller]
+fn exchange(connection: &Connection) {
+    connection.exchange().expect("an open connection");
 }
 
-/// A connection with any source address and, if given, a source port.
-fn connect(namespace: &Namespace, port: Option<u16>, to: SocketAddr) -> Result<TcpStream> {
-    use std::os::fd::AsRawFd as _;
-
-    use nix::sys::socket::{
-        AddressFamily, SockFlag, SockType, SockaddrStorage, bind, connect, setsockopt, socket,
-        sockopt::{ReuseAddr, SendTimeout},
-    };
-
-    let family = if to.is_ipv4() {
-        AddressFamily::Inet
-    } else {
-        AddressFamily::Inet6
-    };
-    let open = || -> Result<TcpStream> {
-        let made = socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
-        let limit = nix::sys::time::TimeVal::new(TIMEOUT.as_secs().cast_signed(), 0);
-        setsockopt(&made, SendTimeout, &limit)?;
-        if let Some(port) = port {
-            setsockopt(&made, ReuseAddr, &true)?;
-            bind(made.as_raw_fd(), &SockaddrStorage::from(any(to.ip(), port)))?;
-        }
-        connect(made.as_raw_fd(), &SockaddrStorage::from(to))?;
-        Ok(TcpStream::from(made))
-    };
-    let stream = thread::scope(|_| namespace.run(open))?.context("connecting")?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    Ok(stream)
+/// Exchanges a datagram; returns the client as the server sees it.
+fn source_of(client: &UdpSocket, server: &UdpSocket) -> SocketAddr {
+    sockets::echo(client, server.local_addr().expect("an address"), server).expect("a reply")
 }

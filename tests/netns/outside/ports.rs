@@ -6,21 +6,15 @@ use socket2::{Domain, Socket, Type};
 
 use super::*;
 
-/// Exchanges a datagram; returns the client as the server sees it.
-fn source_of(client: &UdpSocket, server: &UdpSocket) -> SocketAddr {
-    client
-        .send_to(b"?", server.local_addr().expect("an address"))
-        .expect("sent");
-    let (_, source) = server.recv_from(&mut [0]).expect("received");
-    server.send_to(b"!", source).expect("answered");
-    client.recv(&mut [0]).expect("an answer");
-    source
-}
-
 #[test]
-fn a_container_keeps_its_source_port_even_if_that_is_published() {
+fn the_outside_sees_the_source_port_of_a_container_where_that_is_free() {
     let scene = Scene::new();
     let guest = scene.guest("one");
+    a_container_gives_way_to_the_hosts_connections_and_to_vxlan(&scene, &guest);
+    a_container_keeps_its_source_port_even_if_that_is_published(&scene, &guest);
+}
+
+fn a_container_keeps_its_source_port_even_if_that_is_published(scene: &Scene, guest: &Guest) {
     let outside = &scene.outside.namespace;
     let all = [
         "--publish=8080:80",
@@ -28,44 +22,41 @@ fn a_container_keeps_its_source_port_even_if_that_is_published() {
         "--publish=61000-65535:61000-65535",
     ];
     let broker = scene.container("broker", BLUE, &all);
-    let _web = broker
-        .namespace()
-        .run(|| TcpListener::bind("[::]:80").expect("a server"));
+    let _web = broker.namespace().listen("[::]:80").expect("a server");
 
     for (own, address) in both(&scene.own).into_iter().zip(both(&scene.outside)) {
-        let listener = listen(outside, address).expect("a server");
+        let listener = listen(outside, address);
         let server = udp(outside, (address, 0).into());
         for port in [871, 8080, 40_000, 65_000] {
-            let connection = Connection::open(guest.namespace(), Some(port), &listener);
+            let connection = open(guest.namespace(), port, &listener);
             let client = udp(guest.namespace(), any(address, port));
 
-            assert_eq!(connection.source(), (own, port).into());
+            assert_eq!(connection.source, (own, port).into());
             assert_eq!(source_of(&client, &server), (own, port).into());
-            connect(outside, None, (own, 8080).into()).expect("the published port answers");
-            connection.exchange();
+            outside
+                .connect((own, 8080), TIMEOUT)
+                .expect("the published port answers");
+            exchange(&connection);
         }
     }
     assert_eq!(scene.audit(), [""; 0]);
 }
 
-#[test]
-fn a_container_gives_way_to_the_hosts_connections_and_to_vxlan() {
-    let scene = Scene::new();
-    let guest = scene.guest("one");
+fn a_container_gives_way_to_the_hosts_connections_and_to_vxlan(scene: &Scene, guest: &Guest) {
     let outside = &scene.outside.namespace;
 
     for address in both(&scene.outside) {
-        let listener = listen(outside, address).expect("a server");
+        let listener = listen(outside, address);
         let [of_host, of_guest] = [scene.host.namespace(), guest.namespace()]
-            .map(|client| Connection::open(client, Some(20_000), &listener));
+            .map(|client| open(client, 20_000, &listener));
         let (client, server) = (
             udp(guest.namespace(), any(address, 4789)),
             udp(outside, (address, 0).into()),
         );
 
-        assert_ne!(of_host.source(), of_guest.source());
-        of_host.exchange();
-        of_guest.exchange();
+        assert_ne!(of_host.source, of_guest.source);
+        exchange(&of_host);
+        exchange(&of_guest);
         assert_ne!(source_of(&client, &server).port(), 4789);
     }
 }
@@ -85,14 +76,14 @@ fn the_hosts_snat_rule_chooses_the_address_but_not_the_port_of_vxlan() {
         &format!("table ip nat {{ chain POSTROUTING {{ {chain} }}; }}"),
     )
     .expect("a rule");
-    let listener = listen(outside, address).expect("a server");
+    let listener = listen(outside, address);
     let server = udp(outside, (address, 0).into());
 
-    let connection = Connection::open(guest.namespace(), Some(20_000), &listener);
+    let connection = open(guest.namespace(), 20_000, &listener);
     let client = udp(guest.namespace(), any(address, 4789));
 
-    assert_eq!(connection.source(), (second, 20_000).into());
-    connection.exchange();
+    assert_eq!(connection.source, (second, 20_000).into());
+    exchange(&connection);
     assert_ne!(source_of(&client, &server).port(), 4789);
 }
 
@@ -102,7 +93,7 @@ fn one_server_gets_28_000_connections() {
     let scene = Scene::new();
     let guest = scene.guest("one");
     let [address, _] = both(&scene.outside);
-    let listener = listen(&scene.outside.namespace, address).expect("a server");
+    let listener = listen(&scene.outside.namespace, address);
     let server = udp(&scene.outside.namespace, (address, 0).into());
 
     // The host keeps each port for a while after its socket is closed.
@@ -130,14 +121,16 @@ fn doctor_says_when_no_source_port_is_left() {
     let scene = Scene::new();
     let (one, two) = (scene.guest("one"), scene.guest("two"));
     let [address, _] = both(&scene.outside);
-    let listener = listen(&scene.outside.namespace, address).expect("a server");
+    let listener = listen(&scene.outside.namespace, address);
     let doctor = || scene.host.overlay(&["doctor"]).expect("a diagnosis");
     // The kernel replaces a port below 512 by another such one.
-    let take = |port| Connection::open(one.namespace(), Some(port), &listener).client;
+    let take = |port| open(one.namespace(), port, &listener).client;
     let _taken: Vec<TcpStream> = (1..512).map(take).collect();
     assert!(!doctor().contains("no source port"));
 
-    let refused = connect(two.namespace(), Some(100), listener.local_addr().unwrap());
+    let refused = two
+        .namespace()
+        .connect_from(100, listener.local_addr().unwrap(), TIMEOUT);
 
     assert!(refused.is_err());
     assert!(doctor().contains("no source port was free"), "{}", doctor());
@@ -150,8 +143,8 @@ fn idle_connections_outlive_a_renewal_of_the_hosts_address() {
     let scene = Scene::new();
     let guest = scene.guest("one");
     let ([own, _], [address, _]) = (both(&scene.own), both(&scene.outside));
-    let listener = listen(&scene.outside.namespace, address).expect("a server");
-    let connection = Connection::open(guest.namespace(), None, &listener);
+    let listener = listen(&scene.outside.namespace, address);
+    let connection = open(guest.namespace(), 0, &listener);
 
     for change in ["del", "add"] {
         let line = format!("address {change} {own}/24 dev eth0");
@@ -160,7 +153,6 @@ fn idle_connections_outlive_a_renewal_of_the_hosts_address() {
     }
 
     // The kernel has forgotten the connection, and gives it the same port again.
-    (&connection.client).write_all(b"?").expect("sent");
-    (&connection.server).read_exact(&mut [0]).expect("received");
-    connection.exchange();
+    sockets::pass(&connection.client, &connection.server, 1).expect("received");
+    exchange(&connection);
 }

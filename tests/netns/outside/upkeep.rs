@@ -1,5 +1,7 @@
 //! The agent repairs the external access, which also works while no agent runs.
 
+use overlay_tests::eventually;
+
 use super::*;
 
 /// A change that another program makes on a host.
@@ -41,9 +43,7 @@ fn what_others_remove_is_back_without_an_audit() {
         let before = repairs(&scene);
         take().unwrap_or_else(|error| panic!("{what}: {error:#}"));
 
-        let is_repaired = interrupt::wait_until(TIMEOUT, || repairs(&scene) > before);
-
-        assert!(is_repaired.expect("not interrupted"), "{what}");
+        eventually(TIMEOUT, what, || repairs(&scene) > before);
         scene
             .exchange_all(guest.namespace())
             .unwrap_or_else(|error| panic!("{what}: {error:#}"));
@@ -64,8 +64,7 @@ fn a_repair_that_fails_is_tried_again_soon() {
 
         namespace.ip(&[format!("link del {device}")]).expect("gone");
 
-        let is_repaired = interrupt::wait_until(6 * TIMEOUT, || repairs(&scene) > before);
-        assert!(is_repaired.expect("not interrupted"), "{device}");
+        eventually(6 * TIMEOUT, device, || repairs(&scene) > before);
         namespace
             .ip(&[format!("link show {device}")])
             .expect("back");
@@ -84,7 +83,7 @@ fn deleted_rules_are_back_by_themselves() {
 
     // This table is written last.
     let is_back = || nft(namespace, "list chain ip6 overlay hide").is_ok();
-    assert!(interrupt::wait_until(TIMEOUT, is_back).expect("not interrupted"));
+    eventually(TIMEOUT, "is back", is_back);
     scene.exchange_all(guest.namespace()).expect("reached");
 }
 
@@ -105,25 +104,20 @@ fn rules_that_others_changed_are_repaired() {
 fn connections_go_on_without_the_agent() {
     let mut scene = Scene::new();
     let guest = scene.guest("one");
-    let [outside, _] = both(&scene.outside);
-    let server = listen(&scene.outside.namespace, outside).expect("a server");
-    let mut client =
-        connect(guest.namespace(), None, server.local_addr().unwrap()).expect("connected");
-    let (mut accepted, _) = server.accept().expect("a client");
-    accepted.set_read_timeout(Some(TIMEOUT)).expect("set");
+    let listeners = both(&scene.outside).map(|at| listen(&scene.outside.namespace, at));
+    let connections = listeners.map(|listener| open(guest.namespace(), 0, &listener));
+    connections.iter().cycle().take(20).for_each(exchange);
 
     scene.host.kill_agent().expect("killed");
-    client.write_all(b"still here").expect("sent");
-    let mut read = [0; 10];
-    accepted.read_exact(&mut read).expect("received");
+    interrupt::pause(Duration::from_secs(3)).expect("not interrupted");
+    connections.iter().cycle().take(200).for_each(exchange);
     scene
         .exchange_all(guest.namespace())
         .expect("new connections too");
 
     scene.host.start_agent().expect("started");
     assert_eq!(scene.audit(), [""; 0]);
-    client.write_all(b"and now   ").expect("sent");
-    accepted.read_exact(&mut read).expect("received");
+    connections.iter().for_each(exchange);
     assert_eq!(scene.transit("one")[0].to_string(), "250.111.0.1");
 }
 
@@ -141,8 +135,7 @@ fn a_pool_that_the_host_uses_is_refused_and_the_rest_works() {
 
     answers(Ping::new(one.namespace(), two.v4().into())).expect("the network works");
     assert_eq!(lost(one.namespace(), both(&scene.outside)[0]).received, 0);
-    let output = overlay_tests::process::capture(&mut scene.host.cli(&["doctor"]));
-    let output = output.expect("a diagnosis").stdout;
+    let output = scene.host.output(&["doctor"]).expect("a diagnosis");
     assert!(
         output.contains("overlaps") && output.contains(POOL),
         "{output}"
@@ -154,17 +147,10 @@ fn switched_off_there_is_no_external_access() {
     let scene = Scene::with(StaticConfig::without_outside);
     let guest = scene.guest("one");
 
-    let links = scene
-        .host
-        .namespace()
-        .exec("ip", &["-o", "link"])
-        .expect("links");
+    let host = scene.host.namespace();
+    let links = host.exec("ip", &["-o", "link"]).expect("links");
     assert!(!links.contains("ovgw"), "{links}");
-    let tables = scene
-        .host
-        .namespace()
-        .exec("nft", &["list", "tables"])
-        .expect("tables");
+    let tables = host.exec("nft", &["list", "tables"]).expect("tables");
     assert!(!tables.contains("overlay"), "{tables}");
     let routes = guest.exec("ip", &["route"]).expect("routes");
     assert!(!routes.contains("default"), "{routes}");

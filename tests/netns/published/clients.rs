@@ -1,6 +1,8 @@
 //! Published ports that are open to some clients only.
 
-use overlay_tests::Counters;
+use std::time::Duration;
+
+use overlay_tests::{Counters, traffic::any};
 
 use super::Scene;
 
@@ -30,18 +32,15 @@ fn only_clients_that_may_use_a_port_reach_it() {
 
     for (node, _) in scene.addresses.clone() {
         let [counted] = Counters::during([&scene.host], || {
-            let client = scene.client.run(|| std::net::UdpSocket::bind("[::]:0"))??;
-            let node = match node {
-                std::net::IpAddr::V4(node) => node.to_ipv6_mapped(),
-                std::net::IpAddr::V6(node) => node,
-            };
-            client.send_to(b"hello", (node, 15_000))?;
-            let address = (node, 8081).into();
-            let limit = std::time::Duration::from_millis(300);
-            let connected = scene
+            let limit = Duration::from_millis(300);
+            scene
                 .client
-                .run(|| std::net::TcpStream::connect_timeout(&address, limit))?;
-            anyhow::ensure!(connected.is_err(), "{address} answers");
+                .udp(any(node, 0), limit)?
+                .send_to(b"hello", (node, 15_000))?;
+            anyhow::ensure!(
+                scene.client.connect((node, 8081), limit).is_err(),
+                "{node} answers"
+            );
             Ok(())
         })
         .expect("not allowed");

@@ -3,19 +3,14 @@
 mod clients;
 mod ranges;
 
-use std::{
-    io::{Read as _, Write as _},
-    net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
-    thread,
-    time::Duration,
-};
+use std::{io::ErrorKind, net::IpAddr, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{
-    Binaries, Container, Host, Namespace, Session, Underlay, Wiring,
+    Container, Host, Namespace, Session, Underlay, Wiring,
     cluster::{self, BLUE},
-    interrupt,
-    underlay::{Families, Shape},
+    eventually,
+    traffic::{Connection, any, exchange::echo_messages, sockets},
 };
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,26 +31,16 @@ struct Scene {
 
 impl Scene {
     fn new() -> Result<Self> {
-        let session = Session::for_test()?;
-        let wiring = Wiring {
-            families: Families::Dual,
-            shape: Shape::Switch,
-            ..Wiring::default()
-        };
-        let underlay = Underlay::build(&session, "u", &["a", "client"], wiring)?;
+        let (session, underlay) = Underlay::for_test(&["a", "client"], Wiring::dual())?;
         let [a, client] = underlay.machines() else {
             panic!("two machines")
         };
         let config = cluster::config(&underlay.machines()[..1]);
-        let host = Host::start(&session, "host", a, &config, &Binaries::find()?)?;
-        let v4 = a.v4.zip(client.v4);
-        let v6 = a.v6.zip(client.v6);
-        let v4 = v4.map(|(node, client)| (IpAddr::V4(node), IpAddr::V4(client)));
-        let v6 = v6.map(|(node, client)| (IpAddr::V6(node), IpAddr::V6(client)));
+        let host = Host::for_test(&session, a, &config)?;
         Ok(Self {
             web: Container::new(&session, "web")?,
             client: client.namespace.clone(),
-            addresses: v4.into_iter().chain(v6).collect(),
+            addresses: a.addresses().into_iter().zip(client.addresses()).collect(),
             host,
             _underlay: underlay,
             _session: session,
@@ -78,62 +63,40 @@ impl Scene {
         Ok(attached)
     }
 
-    fn connect(&self, node: IpAddr, port: u16) -> Result<TcpStream> {
-        let address = SocketAddr::new(node, port);
-        let connected = self
+    fn expect_refused(&self, node: IpAddr, port: u16) {
+        let error = self
             .client
-            .run(|| TcpStream::connect_timeout(&address, TIMEOUT))?;
-        let stream = connected.with_context(|| format!("connecting to {address}"))?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        Ok(stream)
+            .connect((node, port), TIMEOUT)
+            .expect_err("closed");
+        assert_eq!(error.kind(), ErrorKind::ConnectionRefused, "{node} {port}");
     }
 
     /// Sends data to a published port and receives it back; the server must see the client's address.
     fn exchange(&self, node: IpAddr, client: IpAddr, (port, target): (u16, u16)) -> Result<()> {
-        let listening = SocketAddr::new(IpAddr::from([0_u16; 8]), target);
-        let listener = self
-            .web
-            .namespace()
-            .run(|| TcpListener::bind(listening))??;
-        let server = thread::spawn(move || -> Result<IpAddr> {
-            let (mut stream, peer) = listener.accept()?;
-            let mut received = vec![0; LARGE];
-            stream.read_exact(&mut received)?;
-            stream.write_all(&received)?;
-            Ok(peer.ip().to_canonical())
-        });
-        let mut stream = self.connect(node, port)?;
-        let sent: Vec<u8> = (0..LARGE).map(|at| (at * 31 % 251) as u8).collect();
-        stream.write_all(&sent)?;
-        let mut received = vec![0; LARGE];
-        stream.read_exact(&mut received)?;
-        ensure!(received == sent, "the answer is another");
-        let seen = server.join().expect("no panic")?;
-        ensure!(seen == client, "the server saw {seen}, not {client}");
-        Ok(())
+        let listener = self.web.namespace().listen(("::", target))?;
+        let connection = Connection::open(&self.client, (node, port), &listener);
+        let Connection {
+            client: near,
+            server,
+            source,
+        } = connection.with_context(|| format!("{node} {port}"))?;
+        ensure!(
+            source.ip() == client,
+            "{node} {port}: the server saw {source}"
+        );
+        echo_messages(&near, &server, &[LARGE]).with_context(|| format!("{node} {port}"))
     }
 
     /// One UDP request and its reply.
     fn request(&self, node: IpAddr, client: IpAddr, (port, target): (u16, u16)) -> Result<()> {
-        let any = IpAddr::from([0_u16; 8]);
-        let bind = |port| move || UdpSocket::bind(SocketAddr::new(any, port));
-        let server = self.web.namespace().run(bind(target))??;
-        server.set_read_timeout(Some(TIMEOUT))?;
-        let client_socket = self.client.run(bind(0))??;
-        client_socket.set_read_timeout(Some(TIMEOUT))?;
-        let to = match node {
-            IpAddr::V4(v4) => IpAddr::V6(v4.to_ipv6_mapped()),
-            v6 @ IpAddr::V6(_) => v6,
-        };
-        client_socket.send_to(b"question", (to, port))?;
-        let mut buffer = [0; 64];
-        let (_, from) = server.recv_from(&mut buffer)?;
-        ensure!(from.ip().to_canonical() == client, "asked by {from}");
-        server.send_to(b"answer", from)?;
-        let (length, from) = client_socket.recv_from(&mut buffer)?;
-        ensure!(&buffer[..length] == b"answer", "another answer");
-        let sender = (from.ip().to_canonical(), from.port());
-        ensure!(sender == (node, port), "answered by {from}");
+        let server = self.web.namespace().udp(("::", target), TIMEOUT)?;
+        let socket = self.client.udp(any(node, 0), TIMEOUT)?;
+        let source = sockets::echo(&socket, (node, port).into(), &server);
+        let source = source.with_context(|| format!("{node} {port}/udp"))?;
+        ensure!(
+            source.ip() == client,
+            "{node} {port}/udp: the server saw {source}"
+        );
         Ok(())
     }
 }
@@ -147,11 +110,9 @@ fn a_client_reaches_a_container_by_its_nodes_ports() {
     let all = |scene: &Scene| {
         for (node, client) in scene.addresses.clone() {
             for ports in [(8080, 80), (9001, 91)] {
-                let exchanged = scene.exchange(node, client, ports);
-                exchanged.unwrap_or_else(|error| panic!("{node} {ports:?}: {error:#}"));
+                scene.exchange(node, client, ports).expect("a reply");
             }
-            let asked = scene.request(node, client, (5353, 53));
-            asked.unwrap_or_else(|error| panic!("{node}: {error:#}"));
+            scene.request(node, client, (5353, 53)).expect("a reply");
         }
     };
     all(&scene);
@@ -165,8 +126,7 @@ fn a_client_reaches_a_container_by_its_nodes_ports() {
     assert!(shown.expect("shown").contains("9001"));
     scene.host.overlay(&["detach", "web"]).expect("detached");
     let (node, _) = scene.addresses[0];
-    let refused = scene.connect(node, 8080).unwrap_err();
-    assert!(format!("{refused:#}").contains("refused"), "{refused:#}");
+    scene.expect_refused(node, 8080);
 }
 
 #[test]
@@ -192,10 +152,8 @@ fn clients_come_by_every_device_that_the_host_has() {
         let [node, client] = [1, 2].map(|place| format!("{net}{place}").parse());
         let (node, client) = (node.expect("an address"), client.expect("an address"));
         let is_open = || scene.request(node, client, (5353, 53)).is_ok();
-        let opened = interrupt::wait_until(3 * TIMEOUT, is_open);
-        assert!(opened.expect("not interrupted"), "{node} does not answer");
-        let exchanged = scene.exchange(node, client, (8080, 80));
-        exchanged.unwrap_or_else(|error| panic!("{node}: {error:#}"));
+        eventually(3 * TIMEOUT, format!("{node} does not answer"), is_open);
+        scene.exchange(node, client, (8080, 80)).expect("a reply");
     }
 }
 
@@ -205,8 +163,8 @@ fn a_port_that_somebody_has_is_refused_with_the_holders_name() {
     let listener = scene
         .host
         .namespace()
-        .run(|| TcpListener::bind("[::]:8080"));
-    let listener = listener.expect("inside").expect("a listener");
+        .listen("[::]:8080")
+        .expect("a listener");
 
     let error = scene.attach(&["8080:80"]).unwrap_err();
 
@@ -215,11 +173,7 @@ fn a_port_that_somebody_has_is_refused_with_the_holders_name() {
     assert!(error.contains(&holder), "{error}");
     drop(listener);
     scene.attach(&["8080:80"]).expect("attached");
-    let taken = scene
-        .host
-        .namespace()
-        .run(|| TcpListener::bind("0.0.0.0:8080"));
-    let taken = taken.expect("inside").unwrap_err();
+    let taken = scene.host.namespace().listen("0.0.0.0:8080").unwrap_err();
     assert_eq!(taken.kind(), std::io::ErrorKind::AddrInUse);
 }
 
@@ -241,6 +195,5 @@ fn a_port_may_be_bound_to_one_address_and_chosen_freely() {
     bound.expect("by its address");
     free.expect("by the chosen port");
     let (other, _) = scene.addresses[1];
-    let refused = scene.connect(other, 8080).unwrap_err();
-    assert!(format!("{refused:#}").contains("refused"), "{refused:#}");
+    scene.expect_refused(other, 8080);
 }

@@ -2,7 +2,7 @@
 
 use std::{
     io::ErrorKind,
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket},
+    net::{IpAddr, Ipv4Addr},
 };
 
 use super::{Scene, TIMEOUT};
@@ -18,46 +18,48 @@ fn every_port_of_a_long_range_answers() {
 
     for (node, client) in scene.addresses.clone() {
         for port in [10_000, 15_001, 20_000] {
-            let asked = scene.request(node, client, (port, port));
-            asked.unwrap_or_else(|error| panic!("{node} {port}: {error:#}"));
+            scene.request(node, client, (port, port)).expect("a reply");
         }
         for (port, target) in [(30_001, 1), (35_000, 5000), (40_000, 10_000)] {
-            let exchanged = scene.exchange(node, client, (port, target));
-            exchanged.unwrap_or_else(|error| panic!("{node} {port}: {error:#}"));
+            scene
+                .exchange(node, client, (port, target))
+                .expect("a reply");
         }
         for port in [30_000, 40_001] {
-            let refused = scene.connect(node, port).unwrap_err();
-            assert!(format!("{refused:#}").contains("refused"), "{refused:#}");
+            scene.expect_refused(node, port);
         }
     }
     let shown = scene.host.overlay(&["endpoint", "inspect", "web"]);
-    let shown = shown.expect("shown");
-    assert!(shown.contains("10000"), "{shown}");
+    assert!(shown.expect("shown").contains("10000"));
+    processes_of_the_host_use_a_range_and_cannot_take_its_ports(&scene);
+    a_range_with_a_port_that_somebody_has_is_refused_with_the_holders_name(&scene);
 }
 
-#[test]
-fn processes_of_the_host_use_a_range_and_cannot_take_its_ports() {
-    let scene = Scene::new().expect("a scene");
-    scene.attach(&[VOICE, WEB]).expect("attached");
-    let listening = || std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 5000));
-    let inside = scene.web.namespace().run(listening);
-    let _server = inside.expect("inside").expect("a listener");
+fn processes_of_the_host_use_a_range_and_cannot_take_its_ports(scene: &Scene) {
+    let _server = scene
+        .web
+        .namespace()
+        .listen("0.0.0.0:5000")
+        .expect("a listener");
     let (node, _) = scene.addresses[0];
 
     for address in [IpAddr::V4(Ipv4Addr::LOCALHOST), node] {
-        let to = SocketAddr::new(address, 35_000);
-        let connected = scene
+        let connected = scene.host.namespace().connect((address, 35_000), TIMEOUT);
+        connected.expect("a connection");
+    }
+    let bind = |at: &str| {
+        scene
             .host
             .namespace()
-            .run(|| TcpStream::connect_timeout(&to, TIMEOUT));
-        connected.expect("inside").expect("a connection");
-    }
-    let bind = |address: &str| {
-        let bound = scene.host.namespace().run(|| UdpSocket::bind(address));
-        bound.expect("inside").map_err(|error| error.kind())
+            .udp(at, TIMEOUT)
+            .map_err(|error| error.kind())
     };
     for taken in ["0.0.0.0:10000", "127.0.0.1:15000", "[::]:20000"] {
-        assert_eq!(bind(taken).unwrap_err(), ErrorKind::AddrInUse, "{taken}");
+        assert_eq!(
+            bind(taken).expect_err("in use"),
+            ErrorKind::AddrInUse,
+            "{taken}"
+        );
     }
     let free = bind("0.0.0.0:20001").expect("no port of the range");
     assert_eq!(free.local_addr().expect("its address").port(), 20_001);
@@ -70,16 +72,14 @@ fn processes_of_the_host_use_a_range_and_cannot_take_its_ports() {
     bind("0.0.0.0:10000").expect("free again");
 }
 
-#[test]
-fn a_range_with_a_port_that_somebody_has_is_refused_with_the_holders_name() {
-    let scene = Scene::new().expect("a scene");
-    let socket = scene
+fn a_range_with_a_port_that_somebody_has_is_refused_with_the_holders_name(scene: &Scene) {
+    let _socket = scene
         .host
         .namespace()
-        .run(|| UdpSocket::bind("127.0.0.1:12345"));
-    let _socket = socket.expect("inside").expect("a socket");
+        .udp("127.0.0.1:12345", TIMEOUT)
+        .expect("a socket");
 
-    let error = scene.attach(&[VOICE]).unwrap_err();
+    let error = scene.attach(&[VOICE]).expect_err("in use");
 
     let error = format!("{error:#}");
     let holder = format!("in use by process {}", std::process::id());

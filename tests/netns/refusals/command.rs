@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use overlay_tests::{
     Container, Pair, Single,
     cluster::{self, BLUE},
-    process,
+    process, words,
 };
 
 use super::{FAILURE, USAGE, expect_refusal};
@@ -253,15 +253,7 @@ fn wrong_usage_has_a_status_of_its_own() {
             "03:00",
         ),
         (
-            &[
-                "run",
-                "--network",
-                "blue",
-                "--network",
-                "blue",
-                "--",
-                "true",
-            ],
+            &words("run --network blue --network blue -- true"),
             "specified more than once",
         ),
         (

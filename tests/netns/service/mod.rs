@@ -6,7 +6,7 @@ mod tables;
 use std::{
     fs,
     io::{ErrorKind, Read as _, Write as _},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    net::IpAddr,
     thread,
     time::{Duration, Instant},
 };
@@ -17,13 +17,15 @@ use overlay_tests::{
     cluster::Guest,
     interrupt,
     static_config::{Limits, StaticConfig},
-    traffic::{Exchange, Iperf, Ping},
+    traffic::{
+        Connection, Exchange, Iperf, Ping, any,
+        sockets::{TIMEOUT, pass},
+    },
 };
 
 use self::tables::{Service, VIPS};
 use crate::scene::{addresses, answers, neighbour};
 
-const TIMEOUT: Duration = Duration::from_secs(4);
 /// The limit for "at once" on a busy machine.
 const AT_ONCE: Duration = Duration::from_millis(500);
 
@@ -47,11 +49,7 @@ fn use_service(pair: &Pair, task: &Guest) {
             ..ping
         };
         answers(large).expect("fragmented echoes");
-        let exchange = Exchange {
-            client: pair.one.namespace(),
-            server: task.namespace(),
-            address: own,
-        };
+        let exchange = Exchange::new(pair.one.namespace(), task.namespace(), own);
         let seen = exchange.tcp_by(vip, &[1, 1000, 2_000_000]).expect("TCP");
         assert_eq!(seen, if is_self { vip } else { client });
         exchange.udp_by(vip, &[1, 1000, 20_000]).expect("UDP");
@@ -82,14 +80,11 @@ fn a_service_is_used_wherever_its_task_is() {
         assert_eq!(counted.losses(), [], "{}: {counted:?}", task.name());
     }
     pair.check_reach().expect("direct traffic");
+    service.lead_to(20, &pair.two, Some(b));
+    gso_packets_arrive_whole(&pair);
 }
 
-#[test]
-fn aggregates_of_segments_survive() {
-    let pair = pair(|config| config);
-    let service = Service::of(&pair);
-    let b = pair.machines()[1].address();
-    service.lead_to(20, &pair.two, Some(b));
+fn gso_packets_arrive_whole(pair: &Pair) {
     for address in VIPS {
         let iperf = Iperf {
             client: pair.one.namespace(),
@@ -107,7 +102,7 @@ fn aggregates_of_segments_survive() {
     }
 }
 
-/// The IPv4 and IPv6 packets that have reached the container's transport layer. An aggregate counts once.
+/// The IPv4 and IPv6 packets that have reached the container's transport layer. A GSO packet counts once.
 fn delivered_packets(container: &Guest) -> f64 {
     let read = |name| fs::read_to_string(format!("/proc/thread-self/net/{name}")).expect(name);
     let both = container.namespace().run(|| ["snmp", "snmp6"].map(read));
@@ -128,19 +123,13 @@ fn delivered_packets(container: &Guest) -> f64 {
 }
 
 #[test]
-fn a_service_without_tasks_refuses_at_once() {
-    let pair = pair(|config| config);
-    let _service = Service::of(&pair);
-    for vip in VIPS {
-        assert_refused(&pair.one, vip);
-    }
-}
-
-#[test]
-fn an_error_of_the_task_reaches_the_client() {
+fn a_client_is_refused_at_once_without_tasks_and_by_a_task_that_does_not_listen() {
     let pair = pair(|config| config);
     let near = neighbour(&pair);
     let service = Service::of(&pair);
+    for vip in VIPS {
+        assert_refused(&pair.one, vip);
+    }
     let b = pair.machines()[1].address();
     for (number, task, host) in [(10, &near, None), (20, &pair.two, Some(b))] {
         service.lead_to(number, task, host);
@@ -154,74 +143,28 @@ fn an_error_of_the_task_reaches_the_client() {
 /// By a TCP reset, and by an ICMP error for a datagram.
 fn assert_refused(client: &Guest, vip: IpAddr) {
     let started = Instant::now();
-    let (tcp, udp) = client
-        .namespace()
-        .run(|| {
-            let tcp = TcpStream::connect_timeout(&SocketAddr::new(vip, 9), TIMEOUT);
-            let any: IpAddr = match vip {
-                IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-                IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-            };
-            let udp = UdpSocket::bind((any, 0)).expect("bind");
-            udp.set_read_timeout(Some(TIMEOUT)).expect("a time limit");
-            udp.connect((vip, 9)).expect("connect");
-            udp.send(b"hello").expect("send");
-            (tcp.map(drop), udp.recv(&mut [0; 8]))
-        })
-        .expect("the namespace");
+    let tcp = client.namespace().connect((vip, 9), TIMEOUT).map(drop);
+    let udp = client.namespace().udp(any(vip, 0), TIMEOUT).expect("bind");
+    udp.connect((vip, 9)).expect("connect");
+    udp.send(b"hello").expect("send");
 
-    let refused = ErrorKind::ConnectionRefused;
-    assert_eq!(
-        tcp.map_err(|error| error.kind()),
-        Err(refused),
-        "TCP to {vip}"
-    );
-    assert_eq!(
-        udp.map_err(|error| error.kind()),
-        Err(refused),
-        "UDP to {vip}"
-    );
+    let errors = [tcp, udp.recv(&mut [0; 8]).map(drop)].map(|it| it.map_err(|error| error.kind()));
+    assert_eq!(errors, [Err(ErrorKind::ConnectionRefused); 2], "{vip}");
     assert!(started.elapsed() < AT_ONCE, "{:?}", started.elapsed());
 }
 
 /// A connection from `one` through the service to a server in `task`, used in both directions.
-fn connection(pair: &Pair, task: &Guest, vip: IpAddr, own: IpAddr) -> (TcpStream, TcpStream) {
-    let listener = task.namespace().run(|| TcpListener::bind((own, 0)));
-    let listener = listener.expect("the namespace").expect("listen");
-    let port = listener.local_addr().expect("the port").port();
-    let client = pair.one.namespace();
-    let client = client.run(|| TcpStream::connect_timeout(&SocketAddr::new(vip, port), TIMEOUT));
-    let mut client = client.expect("the namespace").expect("connect");
-    let (mut server, _) = listener.accept().expect("accept");
-    for stream in [&client, &server] {
-        stream
-            .set_read_timeout(Some(TIMEOUT))
-            .expect("a time limit");
-        stream.set_nodelay(true).expect("no delay");
-    }
-    pass_and_return(&mut client, &mut server);
-    (client, server)
-}
-
-fn pass(from: &mut TcpStream, to: &mut TcpStream) {
-    from.write_all(b"word").expect("send");
-    let mut got = [0; 4];
-    to.read_exact(&mut got).expect("receive");
-    assert_eq!(&got, b"word");
-}
-
-fn pass_and_return(first: &mut TcpStream, second: &mut TcpStream) {
-    pass(first, second);
-    pass(second, first);
+fn connection(pair: &Pair, task: &Guest, vip: IpAddr, own: IpAddr) -> Connection {
+    let listener = task.namespace().listen((own, 0)).expect("listen");
+    let to = (vip, listener.local_addr().expect("the port").port());
+    let connection = Connection::open(pair.one.namespace(), to, &listener).expect("connect");
+    connection.exchange().expect("an exchange");
+    connection
 }
 
 /// Sends a datagram from `one` through the service to `task`, and gets it back.
 fn exchange_datagram(pair: &Pair, task: &Guest) {
-    let exchange = Exchange {
-        client: pair.one.namespace(),
-        server: task.namespace(),
-        address: task.v4().into(),
-    };
+    let exchange = Exchange::new(pair.one.namespace(), task.namespace(), task.v4().into());
     exchange.udp_by(VIPS[0], &[1]).expect("UDP");
 }
 
@@ -232,20 +175,20 @@ fn connections_to_a_dead_task_are_reset_and_new_ones_go_elsewhere() {
     let service = Service::of(&pair);
     let b = pair.machines()[1].address();
     service.lead_to(20, &pair.two, Some(b));
-    let mut connections: Vec<_> = VIPS
+    let connections: Vec<_> = VIPS
         .into_iter()
         .zip(addresses(&pair.two))
         .map(|(vip, own)| connection(&pair, &pair.two, vip, own))
         .collect();
 
     service.lead_to(10, &near, None);
-    for (client, server) in &mut connections {
-        pass(client, server);
+    for it in &connections {
+        pass(&it.client, &it.server, 4).expect("an open connection");
     }
     use_service(&pair, &near);
     service.end([20, 21]);
 
-    for (client, _) in &mut connections {
+    for Connection { mut client, .. } in connections {
         let started = Instant::now();
         client.write_all(b"word").expect("into the buffer");
         let ended = client.read(&mut [0; 4]).map_err(|error| error.kind());
@@ -261,7 +204,7 @@ fn old_flows_are_swept_and_idle_connections_are_not() {
     let near = neighbour(&pair);
     let service = Service::of(&pair);
     service.lead_to(10, &near, None);
-    let (mut client, mut server) = connection(&pair, &near, VIPS[0], near.v4().into());
+    let idle = connection(&pair, &near, VIPS[0], near.v4().into());
     answers(Ping::new(pair.one.namespace(), VIPS[0])).expect("echoes");
     exchange_datagram(&pair, &near);
     assert_eq!(count(&service), [2, 2, 2], "TCP, UDP, echoes");
@@ -269,7 +212,7 @@ fn old_flows_are_swept_and_idle_connections_are_not() {
     thread::sleep(Duration::from_secs(4));
 
     assert_eq!(count(&service), [2, 0, 0], "TCP, UDP, echoes");
-    pass_and_return(&mut client, &mut server);
+    idle.exchange().expect("an open connection");
     let maps = status_entries(&pair.a);
     assert_eq!(maps, Some(2));
 }
@@ -301,12 +244,12 @@ fn connections_outlive_half_an_hour_of_silence() {
         count(&service)
     );
     assert_eq!(count(&service), [8, 0, 0], "TCP, UDP, echoes");
-    for (number, (client, server)) in connections.iter_mut().enumerate() {
+    for (number, it) in connections.iter().enumerate() {
+        // Either end may be the first to send.
         if number % 2 == 0 {
-            pass_and_return(client, server);
-        } else {
-            pass_and_return(server, client);
+            pass(&it.client, &it.server, 4).expect("an open connection");
         }
+        it.exchange().expect("an open connection");
     }
 }
 
@@ -323,13 +266,13 @@ fn short_flows_make_room_and_are_counted() {
     let near = neighbour(&pair);
     let service = Service::of(&pair);
     service.lead_to(10, &near, None);
-    let (mut client, mut server) = connection(&pair, &near, VIPS[0], near.v4().into());
+    let idle = connection(&pair, &near, VIPS[0], near.v4().into());
     for _ in 0..80 {
         exchange_datagram(&pair, &near);
     }
 
     for _ in 0..15 {
-        pass_and_return(&mut client, &mut server);
+        idle.exchange().expect("an open connection");
         thread::sleep(Duration::from_millis(200));
     }
 

@@ -9,7 +9,7 @@ use aya::maps::{HashMap, Map, MapData};
 use overlay_common::{
     abi::map,
     address::Address,
-    endpoint::{ENDPOINT_BALANCED, Endpoint, EndpointKey},
+    endpoint::{ENDPOINT_REVERSE_NAT, Endpoint, EndpointKey},
     flow::{Flow, FlowKey},
     service::{Backend, RING_SINGLE, Ring, Vip},
 };
@@ -39,7 +39,7 @@ impl Service {
         for address in addresses(&pair.one) {
             let key = EndpointKey::new(VNI, address.into());
             let mut endpoint = endpoints.get(&key, 0).expect("the client");
-            endpoint.flags |= ENDPOINT_BALANCED;
+            endpoint.flags |= ENDPOINT_REVERSE_NAT;
             endpoints.insert(key, endpoint, 0).expect("insert");
         }
         service.choose([0; 2]);

@@ -9,7 +9,7 @@ pub(crate) fn parts(
     destination: IpAddr,
     ports: [u16; 2],
 ) -> [Vec<u8>; 2] {
-    let whole = sealed(source, destination, 17, &udp(ports[0], ports[1], &[5; 40]));
+    let whole = with_checksum(source, destination, 17, &udp(ports[0], ports[1], &[5; 40]));
     let part = |bytes: &[u8], offset: u16, has_more: bool| match (source, destination) {
         (IpAddr::V4(source), IpAddr::V4(destination)) => {
             let ip = Ipv4 {

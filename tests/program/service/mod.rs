@@ -12,7 +12,7 @@ use overlay_common::{
 
 use crate::{
     fixture::{Action, CLIENT_MAC, Fixture, LOCAL_VTEP, PEER_VTEP, PORT, SERVER_MAC, VNI},
-    packet::{self, Ipv4, between, checksum, ethernet, sealed, tcp, udp},
+    packet::{self, Ipv4, between, checksum, ethernet, tcp, udp, with_checksum},
     services::{Family, families},
 };
 
@@ -155,7 +155,7 @@ fn a_udp_checksum_that_is_not_there_stays_so() {
 fn ip_options_are_carried_along() {
     let mut fixture = Fixture::new();
     let [family, _] = families();
-    let transport = sealed(family.client, family.near, 17, &udp(4000, 80, &[5; 8]));
+    let transport = with_checksum(family.client, family.near, 17, &udp(4000, 80, &[5; 8]));
     let with_options = |mac, destination: IpAddr, transport: &[u8]| {
         let plain = between((CLIENT_MAC, mac), family.client, destination, 17, &[0; 8]);
         let mut ip = [&plain[14..34], &[1; 4]].concat();
@@ -170,7 +170,7 @@ fn ip_options_are_carried_along() {
         &with_options(ANY_MAC, family.near, &transport),
     );
 
-    let expected = sealed(family.client, family.server, 17, &udp(4000, 80, &[5; 8]));
+    let expected = with_checksum(family.client, family.server, 17, &udp(4000, 80, &[5; 8]));
     assert_eq!(outcome.walks, [(Walk::Balanced, 1)]);
     assert_eq!(
         outcome.packet,

@@ -25,7 +25,7 @@ fn a_service_without_tasks_refuses_at_once() {
                 let reset = [
                     0, 80, 0x0f, 0xa0, 0, 0, 0, 0, 0, 0, 0x10, 1, 0x50, 0x14, 0, 0, 0, 0, 0, 0,
                 ];
-                let expected = sealed(family.empty, family.client, 6, &reset);
+                let expected = with_checksum(family.empty, family.client, 6, &reset);
                 assert_eq!(out[if is_v4 { 20 } else { 40 }..], expected);
                 continue;
             }
@@ -161,7 +161,7 @@ fn a_connection_to_a_dead_task_is_reset_and_the_next_one_goes_elsewhere() {
         let expected = [
             0, 80, 0x0f, 0xa0, 0, 0, 0x20, 0, 0, 0, 0, 0, 0x50, 0x04, 0, 0, 0, 0, 0, 0,
         ];
-        let expected = sealed(family.near, family.client, 6, &expected);
+        let expected = with_checksum(family.near, family.client, 6, &expected);
         assert_eq!(reset.packet[at..], expected);
         assert_eq!(fixture.flows().len(), 0, "both directions");
 

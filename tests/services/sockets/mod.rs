@@ -1,7 +1,7 @@
 //! Connections that are balanced at sockets: their destinations, the addresses that programs see, and their end.
 
 use std::{
-    io::{ErrorKind, Read as _, Write as _},
+    io::{ErrorKind, Read as _},
     net::{IpAddr, Ipv6Addr, SocketAddr, TcpStream},
     time::{Duration, Instant},
 };
@@ -9,9 +9,10 @@ use std::{
 use overlay_tests::{
     Counters, Host, Service, Swarm,
     container::Attached,
-    interrupt, names,
+    eventually, interrupt, names,
     service::{BY_PACKETS, BY_SOCKETS, PORT},
     swarm::AGREED,
+    traffic::{Connection, sockets::pass},
 };
 
 use crate::scene::{BLUE, addresses, client, three_hosts, three_hosts_with};
@@ -69,7 +70,7 @@ fn a_connection_to_a_service_lands_on_its_task_and_nobody_notices() {
 
     let counted = Counters::during([&swarm[0], &swarm[1]], || {
         for to in spellings(&vips) {
-            let (_client, _server, seen) = task.connect(client.namespace(), to)?;
+            let seen = task.connect(client.namespace(), to)?.source.ip();
             assert_eq!(seen, own(&eth0, to), "{to}");
         }
         Ok(())
@@ -149,7 +150,7 @@ fn only_containers_of_the_network_are_balanced() {
 
     let counted = Counters::during([&swarm[0]], || {
         for namespace in [stranger.namespace(), swarm[0].namespace()] {
-            let connected = namespace.run(|| TcpStream::connect_timeout(&vip, AT_ONCE))?;
+            let connected = namespace.connect(vip, AT_ONCE);
             assert!(connected.is_err(), "{connected:?}");
         }
         Ok(())
@@ -166,22 +167,17 @@ fn a_service_without_tasks_refuses_its_sockets() {
     let (client, _) = client(&swarm, 0);
     let vip = service.vip(0, BLUE).expect("a VIP");
     // The first refusal may come from the balancing of packets.
-    let refuse = || {
-        client
-            .namespace()
-            .run(|| TcpStream::connect(vip).unwrap_err())
-    };
     let refused = || {
         let before = Counters::of(&swarm[0]).expect("counters");
         let begun = Instant::now();
-        let error = refuse().expect("a refusal");
+        let error = client.namespace().connect(vip, AGREED).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
         assert!(begun.elapsed() < AT_ONCE, "{:?}", begun.elapsed());
         let after = Counters::of(&swarm[0]).expect("counters");
         after.since(&before).drop("socket-refused") == 1
     };
 
-    assert!(interrupt::wait_until(AGREED, refused).expect("no interruption"));
+    eventually(AGREED, "refused", refused);
 }
 
 /// Kills the client's agent, but not for so long that the other nodes declare its host dead.
@@ -201,30 +197,29 @@ fn connections_outlive_the_agent_that_balanced_them() {
         task.connect(&host, published).expect("a connection"),
     ];
     let datagrams = talk::connected_socket(client.namespace(), vip).expect("a socket");
-    let go_on = |living: &mut Vec<talk::Connection>| {
-        for (number, (client, server, _)) in living.iter_mut().enumerate() {
-            let written = client.write_all(b"still here");
-            written.unwrap_or_else(|error| panic!("connection {number}: {error}"));
-            server.read_exact(&mut [0; 10]).expect("read");
+    let go_on = |living: &[Connection]| {
+        for (number, it) in living.iter().enumerate() {
+            let passed = pass(&it.client, &it.server, 10);
+            passed.unwrap_or_else(|error| panic!("connection {number}: {error}"));
         }
         datagrams.send(b"ping").expect("sent");
         task.answer_datagram(vip).expect("a question");
         datagrams.recv(&mut [0; 16]).expect("an answer");
     };
-    go_on(&mut living);
+    go_on(&living);
 
     for end in [Host::stop_agent, Host::kill_agent] {
         end(swarm.host_mut(0)).expect("the agent's end");
-        go_on(&mut living);
+        go_on(&living);
         living.push(connect(client.namespace()).expect("without an agent"));
         swarm.host_mut(0).start_agent().expect("started again");
         // Long enough for a connection to be closed by mistake.
         interrupt::pause(Duration::from_secs(2)).expect("no interruption");
-        go_on(&mut living);
+        go_on(&living);
         living.push(connect(client.namespace()).expect("with the next agent"));
     }
     swarm.await_members(3).expect("three members");
-    go_on(&mut living);
+    go_on(&living);
 }
 
 /// Other agents of the kernel keep their programs when one stops and goes.
@@ -281,18 +276,19 @@ fn a_task_that_goes_ends_its_clients(lines: &str, walk: &str) {
         let [counted] = counted.expect("connections");
         assert!(counted.walk(walk) >= 3, "{counted:?}");
         let datagrams = talk::connected_socket(client.namespace(), vip).expect("a socket");
-        let direct = task.connect_directly(client.namespace());
-        let (mut direct, _server, _) = direct.expect("a connection");
+        let direct = task
+            .connect_directly(client.namespace())
+            .expect("a connection");
 
         let begun = Instant::now();
         task.container.detach(&swarm[place], BLUE).expect("detach");
-        for (client, ..) in &waiting {
+        for Connection { client, .. } in &waiting {
             let took = ends(client, begun);
             assert!(took < ENDED, "{took:?} for a task on host {place}");
         }
         // Connections to the container itself do not use the service.
-        direct.set_nonblocking(true).expect("set");
-        let error = direct.read(&mut [0]).expect_err("silence");
+        direct.client.set_nonblocking(true).expect("set");
+        let error = (&direct.client).read(&mut [0]).expect_err("silence");
         assert_eq!(error.kind(), ErrorKind::WouldBlock);
         if walk == "socket-connected" {
             let error = datagrams.recv(&mut [0; 16]).expect_err("an end");
@@ -346,13 +342,9 @@ fn processes_of_the_host_get_replies_from_the_address_that_they_used() {
 
     for place in [0, 1] {
         let host = swarm[place].namespace();
-        let known = interrupt::wait_until(AGREED, || {
+        eventually(AGREED, format!("nobody answers on host {place}"), || {
             task.connect(host, (loopback[0], 8080).into()).is_ok()
         });
-        assert!(
-            known.expect("no interruption"),
-            "nobody answers on host {place}"
-        );
         for address in loopback.into_iter().chain(addresses(&swarm, place)) {
             let to = SocketAddr::new(address, 8080);
             let connected = task.connect(host, to);
@@ -376,14 +368,17 @@ fn containers_reach_published_ports_of_their_own_node_by_datagrams() {
     let (_service, task) = echo(&swarm, 1, &ports);
     let (client, eth0) = client(&swarm, 0);
     let own_node = SocketAddr::new(addresses(&swarm, 0)[0], 8080);
-    let known = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "nobody answers", || {
         task.connect(client.namespace(), own_node).is_ok()
     });
-    assert!(known.expect("no interruption"), "nobody answers");
 
     for address in addresses(&swarm, 0) {
         let to = SocketAddr::new(address, 8080);
-        let (_client, _server, seen) = task.connect(client.namespace(), to).expect("led");
+        let seen = task
+            .connect(client.namespace(), to)
+            .expect("led")
+            .source
+            .ip();
         assert_eq!(seen, own(&eth0, to));
         for kind in [UdpSocketKind::Connected, UdpSocketKind::Free] {
             let seen = exchange_datagrams(client.namespace(), &task, to, kind).expect("led");

@@ -1,21 +1,16 @@
 //! A task whose sockets belong to the test, and the addresses that both ends see.
 
-use std::{
-    io::{Read as _, Write as _},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
-    time::Duration,
-};
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
 use anyhow::{Context as _, Result, ensure};
-use overlay_tests::{Container, Namespace, Swarm, container::Attached, interrupt, service::PORT};
+use overlay_tests::{
+    Container, Namespace, Swarm,
+    container::Attached,
+    service::PORT,
+    traffic::{Connection, any, sockets::TIMEOUT},
+};
 
 use crate::scene::BLUE;
-
-/// How long a reply may take on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(4);
-
-/// Both ends of a connection, and the client's address as the server saw it.
-pub(super) type Connection = (TcpStream, TcpStream, IpAddr);
 
 /// The kind of UDP socket that a client uses.
 #[derive(Clone, Copy, Debug)]
@@ -34,14 +29,9 @@ pub(super) struct Task {
 
 impl Task {
     pub(super) fn start(swarm: &Swarm, place: usize, service: &str, name: &str) -> Result<Self> {
-        let container = Container::new(swarm.session(), name)?;
-        let eth0 = container.attach(&swarm[place], BLUE, &["--service", service])?;
-        let any = (Ipv6Addr::UNSPECIFIED, PORT);
-        let (listener, datagrams) = container
-            .namespace()
-            .run(|| Ok::<_, std::io::Error>((TcpListener::bind(any)?, UdpSocket::bind(any)?)))??;
-        listener.set_nonblocking(true)?;
-        datagrams.set_read_timeout(Some(TIMEOUT))?;
+        let (container, eth0) = swarm.guest_with(place, BLUE, name, &["--service", service])?;
+        let listener = container.namespace().listen(("::", PORT))?;
+        let datagrams = container.namespace().udp(("::", PORT), TIMEOUT)?;
         Ok(Self {
             container,
             eth0,
@@ -52,30 +42,12 @@ impl Task {
 
     /// A connection over which one request was answered. The client must see `to` as its peer.
     pub(super) fn connect(&self, from: &Namespace, to: SocketAddr) -> Result<Connection> {
-        let (mut client, mut server, seen) = self.accept(from, to)?;
-        ensure!(client.peer_addr()? == to, "{to}: {:?}", client.peer_addr());
-        client.write_all(b"who are you?")?;
-        server.read_exact(&mut [0; 12]).context("the question")?;
-        server.write_all(b"a task")?;
-        client.read_exact(&mut [0; 6]).context("the answer")?;
-        Ok((client, server, seen))
-    }
-
-    fn accept(&self, from: &Namespace, to: SocketAddr) -> Result<Connection> {
-        let client = from
-            .run(|| TcpStream::connect_timeout(&to, TIMEOUT))?
+        let connection = Connection::open(from, to, &self.listener)
             .with_context(|| format!("connecting to {to}"))?;
-        let mut accepted = None;
-        interrupt::wait_until(TIMEOUT, || {
-            accepted = self.listener.accept().ok();
-            accepted.is_some()
-        })?;
-        let (server, seen) = accepted.with_context(|| format!("{to} is not the task"))?;
-        server.set_nonblocking(false)?;
-        for stream in [&client, &server] {
-            stream.set_read_timeout(Some(TIMEOUT))?;
-        }
-        Ok((client, server, seen.ip().to_canonical()))
+        let peer = connection.client.peer_addr()?;
+        ensure!(peer == to, "{to}: {peer}");
+        connection.exchange()?;
+        Ok(connection)
     }
 
     /// A connection to the task's own address.
@@ -131,13 +103,7 @@ pub(super) fn connected_socket(from: &Namespace, to: SocketAddr) -> Result<UdpSo
 
 /// An unconnected socket of the family of `to`.
 pub(super) fn free_socket(from: &Namespace, to: SocketAddr) -> Result<UdpSocket> {
-    let any: IpAddr = match to {
-        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = from.run(|| UdpSocket::bind((any, 0)))??;
-    socket.set_read_timeout(Some(TIMEOUT))?;
-    Ok(socket)
+    Ok(from.udp(any(to.ip(), 0), TIMEOUT)?)
 }
 
 /// An IPv4 address as an IPv4-mapped IPv6 address.

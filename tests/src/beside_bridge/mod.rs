@@ -19,10 +19,7 @@ use self::{
     side::Side,
 };
 use crate::{
-    Binaries, Counters, Namespace, Session, Swarm, Wiring, link,
-    setting::number,
-    traffic::Capture,
-    underlay::{DEVICE, Families},
+    Counters, Namespace, Swarm, Wiring, link, setting::number, traffic::Capture, underlay::DEVICE,
 };
 
 /// The variable that chooses other cases.
@@ -46,12 +43,10 @@ impl Comparison<'_> {
     /// Runs rounds of cases, each with other offloads. Fails with all differences.
     pub fn run(self, rounds: u64, cases: usize) -> Result<()> {
         let wiring = Wiring {
-            families: Families::Dual,
             cards: self.cards,
-            ..Wiring::default()
+            ..Wiring::dual()
         };
-        let (session, binaries) = (Session::for_test()?, Binaries::find()?);
-        let swarm = Swarm::besides(session, wiring, &["a", "b", "x"], 2, &binaries, self.config)?;
+        let swarm = Swarm::with(wiring, &["a", "b", "x"], 2, self.config)?;
         let ours = Side::of_agents(&swarm, self.network)?;
         let bridge = Side::of_bridges(swarm.session(), wiring, ours.mtu)?;
         let wire = self.cards.then(|| {

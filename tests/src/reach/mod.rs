@@ -6,7 +6,7 @@ mod tags;
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
-    net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream},
     sync::atomic::{AtomicU16, Ordering},
     thread,
     time::Duration,
@@ -16,10 +16,9 @@ use anyhow::{Context as _, Result, ensure};
 
 use self::clients::{Client, clients, clients_by_modules, others};
 use crate::{
-    Binaries, Namespace, Session, Swarm, Wiring,
+    Namespace, Swarm, Wiring,
     service::{PORT, Service, UdpTask, resolve},
     traffic::{Forgery, Order, RequestKind, SctpServer, Target},
-    underlay::Families,
 };
 
 const NETWORK: &str = "blue";
@@ -146,8 +145,7 @@ fn is_answered(
 /// Whether a datagram in two fragments is answered. `own` is an address of the client.
 pub fn in_parts(client: &Namespace, own: IpAddr, to: SocketAddr, order: Order) -> Result<bool> {
     static NUMBER: AtomicU16 = AtomicU16::new(1);
-    let socket = client.run(|| UdpSocket::bind((own, 0)))??;
-    socket.set_read_timeout(Some(TIMEOUT))?;
+    let socket = client.udp((own, 0), TIMEOUT)?;
     let forgery = Forgery {
         source: socket.local_addr()?,
         destination: to,
@@ -187,12 +185,7 @@ fn serve_http(namespace: &Namespace, port: u16) -> Result<()> {
 /// Asks every kind of service by every protocol, from every device and at every address; and from a container at the
 /// virtual addresses. `lines` are added to the agents' configuration. Fails with the questions that got no answer.
 pub fn check(kernel: Kernel, lines: &str) -> Result<()> {
-    let wiring = Wiring {
-        families: Families::Dual,
-        ..Wiring::default()
-    };
-    let (session, binaries) = (Session::for_test()?, Binaries::find()?);
-    let swarm = Swarm::besides(session, wiring, &["a", "b", "x"], 2, &binaries, lines)?;
+    let swarm = Swarm::with(Wiring::dual(), &["a", "b", "x"], 2, lines)?;
     // WireGuard hands packets over on any processor, and a task's node drops a fragment that overtakes the first one.
     swarm.underlay().keep_order()?;
     swarm.network(NETWORK, &["--ipv6"])?;

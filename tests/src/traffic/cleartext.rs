@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use anyhow::{Context as _, Result};
+use etherparse::PacketBuilder;
 
 use super::raw;
 use crate::Namespace;
@@ -38,9 +39,9 @@ pub struct Cleartext {
 impl Cleartext {
     /// Sends it `count` times from inside `namespace`.
     pub fn send(&self, namespace: &Namespace, form: Form, count: u32) -> Result<()> {
-        let socket = raw::open(namespace)?;
+        let socket = raw::open(namespace, self.hosts.1.into(), raw::WHOLE)?;
         let to = SocketAddr::new(self.hosts.1.into(), 0);
-        let mut packets = self.packets(form);
+        let mut packets = self.packets(form, self.frame()?);
         for number in 0..count {
             for packet in &mut packets {
                 // Identifies the fragments of one packet; the kernel would replace 0.
@@ -54,8 +55,7 @@ impl Cleartext {
     }
 
     /// The outer packets; the kernel fills in their length and checksum.
-    fn packets(&self, form: Form) -> Vec<Vec<u8>> {
-        let frame = self.frame();
+    fn packets(&self, form: Form, frame: Vec<u8>) -> Vec<Vec<u8>> {
         let mut udp = vec![0x9c, 0x40];
         udp.extend(4789_u16.to_be_bytes());
         udp.extend((16 + frame.len() as u16).to_be_bytes());
@@ -86,46 +86,11 @@ impl Cleartext {
     }
 
     /// The inner frame; its destination MAC does not matter.
-    fn frame(&self) -> Vec<u8> {
-        let mut udp = vec![0x9c, 0x41];
-        udp.extend(self.port.to_be_bytes());
-        udp.extend([0, 16, 0, 0]);
-        udp.extend(*b"forgery!");
-        let (kind, ip) = match self.inner {
-            (IpAddr::V4(source), IpAddr::V4(destination)) => {
-                let mut ip = vec![0x45, 0, 0, 36, 0, 1, 0, 0, 64, UDP, 0, 0];
-                ip.extend(source.octets());
-                ip.extend(destination.octets());
-                let sum = checksum(&ip);
-                ip[10..12].copy_from_slice(&sum.to_be_bytes());
-                ([8, 0], ip)
-            }
-            (source, destination) => {
-                let v6 = |address| match address {
-                    IpAddr::V6(address) => address.octets(),
-                    IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
-                };
-                let addresses = [v6(source), v6(destination)].concat();
-                let pseudo = [&addresses[..], &[0, UDP, 0, 16], &udp].concat();
-                let sum = checksum(&pseudo);
-                udp[6..8].copy_from_slice(&sum.to_be_bytes());
-                let header = [0x60, 0, 0, 0, 0, 16, UDP, 64];
-                ([0x86, 0xdd], [&header[..], &addresses].concat())
-            }
-        };
-        let ethernet = [[2, 0x42, 0, 0, 0, 9], [2, 0x42, 0, 0, 0, 8]].concat();
-        [&ethernet[..], &kind, &ip, &udp].concat()
+    fn frame(&self) -> Result<Vec<u8>> {
+        let ethernet = PacketBuilder::ethernet2([2, 0x42, 0, 0, 0, 8], [2, 0x42, 0, 0, 0, 9]);
+        let ip = ethernet.ip(raw::ip_header(self.inner.0, self.inner.1)?);
+        let mut frame = Vec::new();
+        ip.udp(0x9c41, self.port).write(&mut frame, b"forgery!")?;
+        Ok(frame)
     }
-}
-
-/// The one's complement sum (RFC 1071) over an even number of bytes.
-fn checksum(bytes: &[u8]) -> u16 {
-    let words = bytes.chunks_exact(2);
-    let mut sum: u32 = words
-        .map(|word| u32::from(u16::from_be_bytes([word[0], word[1]])))
-        .sum();
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    !(sum as u16)
 }

@@ -8,10 +8,12 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use nix::sys::socket::{
-    AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt::RcvBufForce,
+use nix::{
+    libc::{IPPROTO_ICMP, IPPROTO_ICMPV6},
+    sys::socket::{setsockopt, sockopt::RcvBufForce},
 };
 
+use super::raw::{self, checksum};
 use crate::Namespace;
 
 /// Type of request and of reply in each protocol.
@@ -35,16 +37,13 @@ pub(super) struct Echo {
 impl Echo {
     /// Opens a socket inside `namespace` for the family of `to`. `timeout` limits each receive.
     pub(super) fn open(namespace: &Namespace, to: IpAddr, timeout: Duration) -> Result<Self> {
-        let (family, protocol) = match to {
-            IpAddr::V4(_) => (AddressFamily::Inet, SockProtocol::Icmp),
-            IpAddr::V6(_) => (AddressFamily::Inet6, SockProtocol::IcmpV6),
+        let protocol = if to.is_ipv4() {
+            IPPROTO_ICMP
+        } else {
+            IPPROTO_ICMPV6
         };
-        let raw = namespace
-            .run(|| socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol))?
-            .context("opening a raw ICMP socket")?;
-        setsockopt(&raw, RcvBufForce, &BUFFER).context("enlarging the receive buffer")?;
-        // Only its send_to and recv_from are used, which work for every kind of IP socket.
-        let socket = UdpSocket::from(raw);
+        let socket = raw::open(namespace, to, protocol)?;
+        setsockopt(&socket, RcvBufForce, &BUFFER).context("enlarging the receive buffer")?;
         socket
             .set_read_timeout(Some(timeout))
             .context("setting a time limit")?;
@@ -119,16 +118,6 @@ impl Echo {
         let number = *message[8..].first_chunk()?;
         ours.then_some(u32::from_be_bytes(number))
     }
-}
-
-/// RFC 1071, for a message of even length.
-fn checksum(message: &[u8]) -> u16 {
-    let sum: u32 = message
-        .chunks_exact(2)
-        .map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]])))
-        .sum();
-    let folded = (sum & 0xffff) + (sum >> 16);
-    !(((folded & 0xffff) + (folded >> 16)) as u16)
 }
 
 #[cfg(test)]

@@ -2,21 +2,14 @@
 
 use std::{
     io::{Read, Write},
-    net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    net::{IpAddr, SocketAddr, TcpStream, UdpSocket},
     thread,
-    time::Duration,
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
-use nix::sys::{
-    socket::{setsockopt, sockopt::ReceiveTimeout},
-    time::TimeVal,
-};
 
+use super::sockets::{Connection, TIMEOUT, any};
 use crate::{Namespace, interrupt};
-
-/// How long a step may take: longer than TCP's first two retransmissions.
-const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// SCTP sends each write as one message, which must fit its buffer.
 const PIECE: usize = 1 << 16;
@@ -32,7 +25,15 @@ pub struct Exchange<'a> {
     pub address: IpAddr,
 }
 
-impl Exchange<'_> {
+impl<'a> Exchange<'a> {
+    pub fn new(client: &'a Namespace, server: &'a Namespace, address: IpAddr) -> Self {
+        Self {
+            client,
+            server,
+            address,
+        }
+    }
+
     /// Sends messages of `lengths` bytes over one TCP connection, each after the echo of the last one.
     pub fn tcp(&self, lengths: &[usize]) -> Result<()> {
         self.tcp_by(self.address, lengths).map(drop)
@@ -42,9 +43,19 @@ impl Exchange<'_> {
     /// sees it.
     pub fn tcp_by(&self, asked: IpAddr, lengths: &[usize]) -> Result<IpAddr> {
         let what = || format!("{} by {asked} over TCP", self.names());
-        let (client, server, seen) = self.connect(asked).with_context(what)?;
-        echo_messages(&client, &server, lengths).with_context(what)?;
-        Ok(seen)
+        let exchange = || -> Result<IpAddr> {
+            let listener = self.server.listen((self.address, 0))?;
+            let to = (asked, listener.local_addr()?.port());
+            let Connection {
+                client,
+                server,
+                source,
+            } = Connection::open(self.client, to, &listener)?;
+            client.set_write_timeout(Some(TIMEOUT))?;
+            server.set_write_timeout(Some(TIMEOUT))?;
+            echo_messages(&client, &server, lengths).map(|()| source.ip())
+        };
+        exchange().with_context(what)
     }
 
     /// Sends datagrams of `lengths` bytes, each after the echo of the last one. A lost one is an error.
@@ -58,41 +69,9 @@ impl Exchange<'_> {
             .with_context(|| format!("{} by {asked} over UDP", self.names()))
     }
 
-    fn connect(&self, asked: IpAddr) -> Result<(TcpStream, TcpStream, IpAddr)> {
-        let listener = self
-            .server
-            .run(|| TcpListener::bind((self.address, 0)))?
-            .context("listening")?;
-        let own = listener.local_addr().context("asking for the port")?;
-        let address = SocketAddr::new(asked, own.port());
-        let client = self
-            .client
-            .run(|| TcpStream::connect_timeout(&address, TIMEOUT))?
-            .context("connecting")?;
-        // The standard library has no timeout for `accept`.
-        let limit = TimeVal::new(TIMEOUT.as_secs().cast_signed(), 0);
-        setsockopt(&listener, ReceiveTimeout, &limit).context("setting a time limit")?;
-        let (server, seen) = listener.accept().context("accepting")?;
-        for stream in [&client, &server] {
-            stream.set_nodelay(true).context("setting no delay")?;
-            stream
-                .set_read_timeout(Some(TIMEOUT))
-                .context("setting a time limit")?;
-            stream
-                .set_write_timeout(Some(TIMEOUT))
-                .context("setting a time limit")?;
-        }
-        Ok((client, server, seen.ip()))
-    }
-
     fn exchange_datagrams(&self, asked: IpAddr, lengths: &[usize]) -> Result<()> {
-        let server = bind(self.server, self.address)?;
-        let any: IpAddr = if self.address.is_ipv4() {
-            [0; 4].into()
-        } else {
-            [0; 16].into()
-        };
-        let client = bind(self.client, any)?;
+        let server = self.server.udp((self.address, 0), TIMEOUT)?;
+        let client = self.client.udp(any(self.address, 0), TIMEOUT)?;
         let own = server.local_addr().context("asking for the port")?;
         let address = SocketAddr::new(asked, own.port());
         for &length in lengths {
@@ -119,22 +98,8 @@ impl Exchange<'_> {
     }
 }
 
-fn bind(namespace: &Namespace, address: IpAddr) -> Result<UdpSocket> {
-    let socket = namespace
-        .run(|| UdpSocket::bind((address, 0)))?
-        .with_context(|| format!("opening a socket in {}", namespace.name()))?;
-    socket
-        .set_read_timeout(Some(TIMEOUT))
-        .context("setting a time limit")?;
-    Ok(socket)
-}
-
 /// Sends messages of `lengths` bytes to a server, each after the echo of the last one.
-pub(super) fn echo_messages(
-    client: &TcpStream,
-    server: &TcpStream,
-    lengths: &[usize],
-) -> Result<()> {
+pub fn echo_messages(client: &TcpStream, server: &TcpStream, lengths: &[usize]) -> Result<()> {
     thread::scope(|scope| {
         let serving = scope.spawn(|| serve(server, lengths));
         let asked = ask(client, lengths);

@@ -1,14 +1,14 @@
 //! Datagrams with any source address: a raw socket sends them with a given IP header.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 
-use anyhow::{Context, Result, bail, ensure};
-use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
+use anyhow::{Context, Result, ensure};
+use etherparse::PacketBuilder;
 
+use super::raw;
 use crate::Namespace;
 
 const UDP: u8 = 17;
-const HOPS: u8 = 64;
 
 /// IPv6's fragment header.
 const FRAGMENT: u8 = 44;
@@ -50,23 +50,7 @@ impl Forgery<'_> {
     }
 
     fn send_all(&self, namespace: &Namespace, packets: &[Vec<u8>]) -> Result<()> {
-        let family = if self.destination.is_ipv4() {
-            AddressFamily::Inet
-        } else {
-            AddressFamily::Inet6
-        };
-        let raw = namespace
-            .run(|| {
-                socket(
-                    family,
-                    SockType::Raw,
-                    SockFlag::SOCK_CLOEXEC,
-                    SockProtocol::Raw,
-                )
-            })?
-            .context("opening a raw socket")?;
-        // Only its send_to is used, which works for every kind of IP socket; raw ones ignore the port.
-        let raw = UdpSocket::from(raw);
+        let raw = raw::open(namespace, self.destination.ip(), raw::WHOLE)?;
         for packet in packets {
             raw.send_to(packet, SocketAddr::new(self.destination.ip(), 0))
                 .with_context(|| format!("sending a datagram as {}", self.source))?;
@@ -103,87 +87,10 @@ impl Forgery<'_> {
     }
 
     fn packet(&self) -> Result<Vec<u8>> {
-        let length = 8 + u16::try_from(self.payload.len()).context("too long a payload")?;
-        let mut udp = Vec::with_capacity(length.into());
-        udp.extend(self.source.port().to_be_bytes());
-        udp.extend(self.destination.port().to_be_bytes());
-        udp.extend(length.to_be_bytes());
-        udp.extend([0, 0]);
-        udp.extend(self.payload);
-
-        let mut addresses = Vec::new();
-        let mut ip = match (self.source.ip(), self.destination.ip()) {
-            (IpAddr::V4(source), IpAddr::V4(destination)) => {
-                addresses.extend(source.octets());
-                addresses.extend(destination.octets());
-                // The kernel fills in total length and checksum.
-                vec![0x45, 0, 0, 0, 0, 0, 0, 0, HOPS, UDP, 0, 0]
-            }
-            (IpAddr::V6(source), IpAddr::V6(destination)) => {
-                addresses.extend(source.octets());
-                addresses.extend(destination.octets());
-                let [high, low] = length.to_be_bytes();
-                vec![0x60, 0, 0, 0, high, low, UDP, HOPS]
-            }
-            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => {
-                bail!("{} and {} differ in family", self.source, self.destination)
-            }
-        };
-        let pseudo = [&addresses, &[0, UDP][..], &length.to_be_bytes()].concat();
-        let sum = checksum(&[&pseudo, &udp]);
-        udp[6..8].copy_from_slice(&sum.to_be_bytes());
-        ip.extend(addresses);
-        ip.extend(udp);
-        Ok(ip)
-    }
-}
-
-/// RFC 768: the one's complement sum over parts of which only the last may be of odd length; never zero.
-fn checksum(parts: &[&[u8]]) -> u16 {
-    let pairs = parts.iter().flat_map(|part| part.chunks(2));
-    let mut sum: u32 = pairs
-        .map(|pair| {
-            let low = pair.get(1).copied().unwrap_or(0);
-            u32::from(u16::from_be_bytes([pair[0], low]))
-        })
-        .sum();
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    match !(sum as u16) {
-        0 => 0xffff,
-        sum => sum,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_datagram_sums_to_all_ones() {
-        let forgery = Forgery {
-            source: "[fd00::1]:7".parse().expect("an address"),
-            destination: "[fd00::2]:9".parse().expect("an address"),
-            payload: b"odd",
-        };
-
-        let packet = forgery.packet().expect("one family");
-
-        let mut pseudo = packet[8..40].to_vec();
-        pseudo.extend([0, UDP, 0, 11]);
-        assert_eq!(packet.len(), 40 + 8 + 3);
-        assert_eq!(checksum(&[&pseudo, &packet[40..]]), 0xffff);
-    }
-
-    #[test]
-    fn families_do_not_mix() {
-        let forgery = Forgery {
-            source: "10.0.0.1:7".parse().expect("an address"),
-            destination: "[fd00::2]:9".parse().expect("an address"),
-            payload: b"",
-        };
-
-        assert!(forgery.packet().is_err());
+        let ip = PacketBuilder::ip(raw::ip_header(self.source.ip(), self.destination.ip())?);
+        let mut packet = Vec::new();
+        ip.udp(self.source.port(), self.destination.port())
+            .write(&mut packet, self.payload)?;
+        Ok(packet)
     }
 }

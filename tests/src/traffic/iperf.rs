@@ -81,6 +81,8 @@ impl Iperf<'_> {
         let server = self.serve(PORT)?;
         let report = format!("iperf3-{}.json", self.client.name());
         let report = self.directory.join(report);
+        // A daemon appends to its log.
+        overlay_files::remove(&report)?;
         let mut command = self.client(PORT, &["-i", "0.1"]);
         Ok(Stream {
             client: Daemon::start("iperf3 client", &mut command, &report)?,

@@ -14,8 +14,8 @@ pub mod iperf;
 pub mod ping;
 pub mod raw;
 pub mod requests;
+pub mod sockets;
 pub mod sweep;
-mod tcp;
 pub mod udp_server;
 
 pub use association::{Association, SctpServer};
@@ -29,6 +29,6 @@ pub use garbage::Garbage;
 pub use iperf::{Iperf, TcpResult, UdpResult};
 pub use ping::{Fragmentation, Ping, PingCount, Pinged, ping};
 pub use requests::{Attempt, Load, Outcome, Record, RequestKind, Target};
+pub use sockets::{Connection, any};
 pub use sweep::sweep;
-pub use tcp::connect_from;
 pub use udp_server::UdpServer;

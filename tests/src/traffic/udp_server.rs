@@ -1,7 +1,6 @@
 //! A UDP server that answers with the beginning of the request and its own name.
 
 use std::{
-    io::ErrorKind,
     net::{Ipv6Addr, SocketAddr, UdpSocket},
     sync::{
         Arc,
@@ -37,9 +36,8 @@ impl UdpServer {
 
     /// The same at one address, which its answers then have.
     pub fn start_at(namespace: &Namespace, address: SocketAddr, name: &str) -> Result<Self> {
-        let socket = namespace.run(|| UdpSocket::bind(address))?;
+        let socket = namespace.udp(address, POLL_INTERVAL);
         let socket = socket.with_context(|| format!("listening on UDP at {address}"))?;
-        socket.set_read_timeout(Some(POLL_INTERVAL))?;
         let stop = Arc::new(AtomicBool::new(false));
         let clients = Arc::new(Mutex::new(Vec::new()));
         let answering = thread::spawn({
@@ -69,17 +67,13 @@ impl Drop for UdpServer {
 fn answer(socket: &UdpSocket, name: &str, stop: &AtomicBool, clients: &Mutex<Vec<SocketAddr>>) {
     let mut datagram = [0; 2048];
     while !stop.load(Ordering::SeqCst) {
-        match socket.recv_from(&mut datagram) {
-            Ok((length, from)) => {
-                let number = &datagram[..length.min(NUMBER)];
-                let from_client = SocketAddr::new(from.ip().to_canonical(), from.port());
-                clients.lock().push(from_client);
-                // The client may have gone meanwhile.
-                drop(socket.send_to(&[number, name.as_bytes()].concat(), from));
-            }
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
-            // An ICMP error about an earlier reply.
-            Err(_) => {}
+        // An error is the timeout, or an ICMP error about an earlier reply.
+        if let Ok((length, from)) = socket.recv_from(&mut datagram) {
+            let number = &datagram[..length.min(NUMBER)];
+            let from_client = SocketAddr::new(from.ip().to_canonical(), from.port());
+            clients.lock().push(from_client);
+            // The client may have gone meanwhile.
+            drop(socket.send_to(&[number, name.as_bytes()].concat(), from));
         }
     }
 }

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_tests::{interrupt, traffic::Iperf};
+use overlay_tests::{eventually, traffic::Iperf};
 
 use super::{AGREED, Scene, failures, states};
 use crate::clock;
@@ -60,11 +60,10 @@ fn ten_rotations_under_load_lose_nothing_and_leave_no_old_key() {
             seen.push(states(&scene.swarm[0]));
             let before = scene.generation();
             scene.rotate();
-            let is_known = interrupt::wait_until(AGREED, || {
+            eventually(AGREED, "is known", || {
                 let keys = scene.swarm[0].overlay_json(&["swarm", "keys"]);
                 scene.generation() > before || keys.expect("keys")["primary"] == before
             });
-            assert!(is_known.expect("no interruption"));
             // The first rotation creates a key, and the second one puts it to use.
             scene.await_settled();
         }
@@ -129,10 +128,9 @@ pub(super) fn a_node_that_was_away_for_three_rotations_has_new_keys_by_itself(sc
     for _ in 0..4 {
         scene.rotate();
     }
-    let gone = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "old keys are still in use", || {
         states(&scene.swarm[0]).iter().all(|spi| !old.contains(spi))
     });
-    assert!(gone.expect("no interruption"), "old keys are still in use");
     scene.swarm.host_mut(1).start_agent().expect("started");
 
     scene.await_settled();

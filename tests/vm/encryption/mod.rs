@@ -8,7 +8,7 @@ mod wire;
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use overlay_tests::{
-    Binaries, Container, Host, Session, Swarm, Wiring, interrupt,
+    Container, Host, Swarm, Wiring, eventually, interrupt,
     swarm::await_reply,
     traffic::{Capture, Exchange, Flood},
 };
@@ -89,11 +89,7 @@ impl Scene {
 
     fn exchange_messages(&self) {
         for address in &self.targets {
-            let exchange = Exchange {
-                client: self.one.namespace(),
-                server: self.two.namespace(),
-                address: *address,
-            };
+            let exchange = Exchange::new(self.one.namespace(), self.two.namespace(), *address);
             exchange.tcp(&[1, 1000, 300_000]).expect("TCP");
             exchange.udp(&[1, 1000]).expect("UDP");
         }
@@ -133,10 +129,7 @@ impl Scene {
 /// host is no member.
 #[test]
 fn an_encrypted_network_is_sealed_repaired_and_given_new_keys() {
-    let session = Session::for_test().expect("a session");
-    let binaries = Binaries::find().expect("programs");
-    let names = ["a", "b", "x"];
-    let swarm = Swarm::besides(session, Wiring::default(), &names, 2, &binaries, "");
+    let swarm = Swarm::with(Wiring::default(), &["a", "b", "x"], 2, "");
     let mut scene = Scene::on(swarm.expect("a swarm"));
     wire::an_encrypted_network_shows_esp_alone_and_another_one_stays_plain(&scene);
     wire::overtaken_packets_are_accepted(&scene);
@@ -159,11 +152,10 @@ fn an_encrypted_network_follows_a_node_to_its_new_address() {
     let moved = host.overlay(&["swarm", "relocate", "--advertise-addr", address]);
 
     moved.expect("another place");
-    let is_followed = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "is followed", || {
         let listed = scene.swarm[0].namespace().exec("ip", &["xfrm", "state"]);
         listed.is_ok_and(|listed| listed.contains(&format!("src {address} ")))
     });
-    assert!(is_followed.expect("no interruption"));
     scene.await_replies();
     scene.exchange_messages();
 }

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::MetadataExt as _};
 
-use overlay_tests::{Host, interrupt};
+use overlay_tests::{Host, eventually};
 
 use super::{AGREED, Scene, encryption, states};
 
@@ -27,8 +27,9 @@ pub(super) fn what_was_flushed_is_back_by_itself_and_nothing_leaves_readable_mea
         let repaired = || encryption(host)["repaired_total"].as_u64();
         let before = repaired();
         xfrm(host, flush);
-        let is_reported = interrupt::wait_until(AGREED, || repaired() > before);
-        assert!(is_reported.expect("no interruption"), "{flush} on {place}");
+        eventually(AGREED, format!("{flush} on {place}"), || {
+            repaired() > before
+        });
         scene.await_settled();
         scene.await_replies();
     }

@@ -3,7 +3,7 @@
 use std::{thread::sleep, time::Duration};
 
 use overlay_tests::{
-    Counters, Host, Namespace, Swarm, Wiring, interrupt, link,
+    Counters, Host, Namespace, Swarm, Wiring, eventually, interrupt, link,
     swarm::Role,
     traffic::{Capture, Exchange, ping},
     underlay::Families,
@@ -119,7 +119,7 @@ fn assert_lasts(scene: &Scene, wire: &Namespace) {
             .iter()
             .any(|spi| !before.contains(spi))
     };
-    assert!(interrupt::wait_until(AGREED, is_new).expect("no interruption"));
+    eventually(AGREED, "is new", is_new);
     scene.await_settled();
     for flood in floods {
         let count = flood.stop().expect("a count");
@@ -251,10 +251,6 @@ fn doctor_notices_a_firewall_that_drops_esp_and_udp_gets_through_it() {
     let (later, _) = scene.swarm.guest(0, SECRET, "later").expect("a container");
     let mtu = later.exec("ip", &["link", "show", "eth0"]).expect("a link");
     assert!(mtu.contains("mtu 1388"), "{mtu}");
-    let exchange = Exchange {
-        client: later.namespace(),
-        server: scene.two.namespace(),
-        address: scene.targets[0],
-    };
+    let exchange = Exchange::new(later.namespace(), scene.two.namespace(), scene.targets[0]);
     exchange.udp(&[1360]).expect("UDP");
 }

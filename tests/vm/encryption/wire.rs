@@ -10,7 +10,7 @@ use std::{
 
 use nix::sys::socket::{setsockopt, sockopt};
 use overlay_tests::{
-    Container, Counters, Service, Swarm, Wiring, interrupt, names, process,
+    Container, Counters, Service, Swarm, Wiring, eventually, interrupt, names, process,
     service::published,
     swarm::await_reply,
     traffic::{Exchange, Target, raw},
@@ -82,13 +82,10 @@ fn a_swarm_serves_names_and_a_virtual_ip_on_an_encrypted_network() {
 
     names::await_address(client, "task", address).expect("the container's name");
     names::await_address(client, "web", vip).expect("the service's name");
-    let exchange = Exchange {
-        client,
-        server: task.namespace(),
-        address: address.into(),
-    };
-    let is_served = interrupt::wait_until(AGREED, || exchange.udp_by(vip.into(), &[1]).is_ok());
-    assert!(is_served.expect("no interruption"));
+    let exchange = Exchange::new(client, task.namespace(), address.into());
+    eventually(AGREED, "is served", || {
+        exchange.udp_by(vip.into(), &[1]).is_ok()
+    });
     exchange.tcp_by(vip.into(), &[1, 300_000]).expect("TCP");
     assert_sealed(&scene);
 }
@@ -161,7 +158,7 @@ pub(super) fn multicast_and_floating_addresses_are_sealed_too(scene: &Scene) {
     let [broadcast, floating] = [255, 200].map(|last| IpAddr::from([10, 7, 0, last]));
     for address in [groups.0.into(), groups.1.into(), broadcast, floating] {
         let message = [&KNOWN, address.to_string().as_bytes()].concat();
-        let arrives = interrupt::wait_until(AGREED, || {
+        eventually(AGREED, address, || {
             from.send_to(&message, (address, PORT)).expect("a datagram");
             let mut room = [0; 64];
             iter::from_fn(|| {
@@ -171,7 +168,6 @@ pub(super) fn multicast_and_floating_addresses_are_sealed_too(scene: &Scene) {
             })
             .any(|it| it)
         });
-        assert!(arrives.expect("no interruption"), "{address}");
     }
 
     let sent = captures
@@ -186,10 +182,9 @@ pub(super) fn multicast_and_floating_addresses_are_sealed_too(scene: &Scene) {
     }
     sender.detach(&swarm[0], SHARED).expect("detached");
     listener.detach(&swarm[1], SHARED).expect("detached");
-    let is_removed = interrupt::wait_until(AGREED, || {
+    eventually(AGREED, "is removed", || {
         swarm[0].overlay(&["network", "rm", SHARED]).is_ok()
     });
-    assert!(is_removed.expect("no interruption"));
 }
 
 /// Two thousand packets of one flow wait for a slow link, and one of another flow passes them.

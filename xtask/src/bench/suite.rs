@@ -204,7 +204,11 @@ fn measure(options: &Options, mut names: BTreeSet<Name>, product: &Product) -> R
     if guest::is_inside() && names.len() > 1 && names.remove(&Name::DockerEncrypted) {
         add([Name::DockerEncrypted].into())?;
     }
-    if guest::is_inside() && names.iter().any(|name| *name > Name::DockerEncrypted) {
+    if guest::is_inside()
+        && names
+            .iter()
+            .any(|it| it.is_encrypted() && *it != Name::DockerEncrypted)
+    {
         process::run(Command::new("modprobe").arg("esp4_offload"))?;
     }
     add(names)?;

@@ -45,7 +45,7 @@ const SERVER: &[&str] = &[
     "python3",
     "-S",
     "-c",
-    include_str!("../../../tests/engines/answer.py"),
+    include_str!("../../../tests/docker/containers/answer.py"),
 ];
 
 /// A client on the switch, and the port that it asks two hundred times a second.

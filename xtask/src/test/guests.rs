@@ -14,7 +14,7 @@ use overlay_tests::binaries;
 use super::{
     programs::{built, built_by, listed},
     record::Records,
-    suite::{Settings, Stacks, TOO_OLD},
+    suite::{Extent, Settings, Stacks, TOO_OLD},
 };
 use crate::{
     architecture::Architecture,
@@ -30,7 +30,7 @@ const TOO_OLD_TEST: &str = "a_kernel_that_is_too_old_is_refused_with_the_reason"
 /// The test that writes the records.
 const RECORDING: &str = "the_verifier_stays_below_its_ceiling_and_keeps_all_branches";
 
-/// The tests of a default run, by parts of their names. Linux 6.1 has the oldest verifier and attaches by clsact, and
+/// The tests of a full run, by parts of their names. Linux 6.1 has the oldest verifier and attaches by clsact, and
 /// 6.12 has netkit. What is the same on all kernels runs on one.
 const USUAL: [(&str, &[&str]); 2] = [
     (
@@ -47,15 +47,18 @@ const USUAL: [(&str, &[&str]); 2] = [
         &[
             RECORDING,
             "netkit::",
-            "sealed_repaired_and_given_new_keys",
+            ENCRYPTION,
             "one_node_behind_nat",
             "gro_of_esp_and_forced_udp",
         ],
     ),
 ];
 
-/// The test of the test program `cluster` that sends packets through policies. A default run has it on the first kernel.
+/// The test of the test program `cluster` that sends packets through policies. Quick and full runs have it on 6.1.
 const POLICIES: &str = "agree_with_the_model";
+
+/// The quick run's other test, on [`WITH_ESP`].
+const ENCRYPTION: &str = "sealed_repaired_and_given_new_keys";
 
 /// Parts of the names of the tests for arm64.
 const ON_ARM64: [&str; 3] = [
@@ -80,7 +83,7 @@ const LONG_TIMEOUT: Duration = Duration::from_mins(45);
 /// That of the written and generated stacks.
 const TIMEOUT_OF_STACKS: Duration = Duration::from_hours(48);
 
-/// The kernel for tests of an upgrade that need ESP.
+/// The kernel for tests that need ESP.
 pub(super) const WITH_ESP: &str = "6.12";
 
 /// Begins the names of these tests.
@@ -170,11 +173,16 @@ pub(super) fn every_kernel(kernel: &str, settings: &Settings<'_>) -> Result<Vec<
     let parts: &[&str] = match usual {
         _ if kernel == TOO_OLD => &[TOO_OLD_TEST],
         _ if settings.records => &[RECORDING],
-        Some((_, parts)) if settings.is_short => parts,
+        _ if settings.extent == Extent::Quick && kernel == WITH_ESP => &[ENCRYPTION],
+        _ if settings.extent == Extent::Quick => &[],
+        Some((_, parts)) if settings.extent == Extent::Full => parts,
         _ => &[""],
     };
     let mut guests = machine.tests(&listed(&machine.program)?, parts, settings.filter)?;
-    if kernel != TOO_OLD && !settings.records && (!settings.is_short || kernel == USUAL[0].0) {
+    if kernel != TOO_OLD
+        && !settings.records
+        && (settings.extent == Extent::Suites || kernel == USUAL[0].0)
+    {
         machine.program = built("cluster")?;
         guests.extend(machine.tests(&listed(&machine.program)?, &[POLICIES], settings.filter)?);
     }
@@ -243,12 +251,12 @@ pub(super) fn docker_swarm(kernel: &str, stacks: Stacks, filter: Option<&str>) -
         ),
         Stacks::Many => (TIMEOUT_OF_STACKS, &["--skip=usual::"]),
     };
-    let mut machine = Machine::new(kernel, timeout, built("docker_swarm")?);
+    let mut machine = Machine::new(kernel, timeout, built("stacks")?);
     machine.options.push("--memory=6G".to_owned());
     // Docker's load balancers inherit forwarding from the machine's first network namespace, and not from their host.
     let forwarding = "echo 1 >/proc/sys/net/ipv4/ip_forward; exec \"$@\"";
     machine.prefix = ["sh", "-c", forwarding, "sh"].map(str::to_owned).into();
-    machine.guest("docker_swarm", &[skipped, filter.as_slice()].concat())
+    machine.guest("stacks", &[skipped, filter.as_slice()].concat())
 }
 
 fn variable(name: &str, value: &Path) -> String {

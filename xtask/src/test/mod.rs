@@ -3,6 +3,7 @@
 mod guests;
 mod nextest;
 mod programs;
+mod quick;
 mod record;
 mod repetitions;
 mod report;
@@ -17,7 +18,7 @@ use overlay_tests::{binaries, promtool, resolvers, session};
 use self::{
     record::Records,
     repetitions::{LENGTHS, REPETITIONS},
-    suite::{Needs, Settings, Stacks, Suite},
+    suite::{Extent, Needs, Settings, Stacks, Suite},
 };
 use crate::{
     build::{self, ToolOptions},
@@ -53,9 +54,13 @@ const PACKAGES: [&str; 21] = [
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Test suite to run (default: unit, program, netns, engines, and vm on Linux 6.1 and 6.12)
+    /// Test suite to run (default: the quick run, with all of unit and program, and a test of every feature)
     #[arg(value_enum)]
     which: Option<Which>,
+
+    /// Run all of unit, program, netns and engines, and the usual tests of vm on Linux 6.1 and 6.12, as `.ci/run` does
+    #[arg(long, conflicts_with = "which")]
+    full: bool,
 
     /// Also run the repetitions of tests, and give generated tests more cases. Without a suite, add services and all
     /// kernels (but not upgrade, package, firewalls, arm64, cards or stacks)
@@ -88,6 +93,18 @@ pub(crate) struct Options {
     tooling: ToolOptions,
 }
 
+impl Options {
+    fn extent(&self) -> Extent {
+        if self.which.is_some() || self.all {
+            Extent::Suites
+        } else if self.full || self.filter.is_some() {
+            Extent::Full
+        } else {
+            Extent::Quick
+        }
+    }
+}
+
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq)]
 enum Which {
     /// Unit tests, which do not require root
@@ -96,21 +113,21 @@ enum Which {
     Program,
     /// Agents on hosts in network namespaces
     Netns,
-    /// Services on hosts in network namespaces (slow; not run by default)
+    /// Services on hosts in network namespaces (slow)
     Services,
-    /// A rolling upgrade of a swarm from an earlier release (not run by default)
+    /// A rolling upgrade of a swarm from an earlier release
     Upgrade,
-    /// The Debian package and the rpm on hosts with systemd (not run by default)
+    /// The Debian package and the rpm on hosts with systemd
     Package,
-    /// Real fail2ban, ufw and firewalld on a host with Docker (not run by default)
+    /// Real fail2ban, ufw and firewalld on a host with Docker
     Firewalls,
-    /// The package for arm64 in virtual machines with Linux 6.1 and 6.12 (not run by default)
+    /// The package for arm64 in virtual machines with Linux 6.1 and 6.12
     Arm64,
-    /// A node with emulated network cards and their real drivers, on Linux 6.12 (not run by default)
+    /// A node with emulated network cards and their real drivers, on Linux 6.12
     Cards,
     /// Containers of real Docker engines on hosts with systemd
     Engines,
-    /// Written and generated stacks with Docker's overlay driver and with ours, compared (hours; not run by default)
+    /// Written and generated stacks with Docker's overlay driver and with ours, compared (hours)
     Stacks,
     /// All supported Debian kernels and an unsupported one, in virtual machines
     Vm,
@@ -147,7 +164,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
         filter: options.filter.as_deref(),
         from: &options.from,
         tooling: &options.tooling,
-        is_short: options.which.is_none() && !options.all,
+        extent: options.extent(),
         records: options.record,
     };
     files::remove_directory(&Records::directory())?;
@@ -176,16 +193,29 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     if options.record && report.failed() == 0 {
         Records::update()?;
     }
-    if settings.is_short {
-        println!(
-            "not in this run: `--all`, and the suites upgrade, package, firewalls, arm64, cards and stacks"
-        );
-    }
     println!(
         "durations and output of all tests: {}",
         workspace::relative(&nextest::junit())
     );
     println!("{report}");
+    if settings.extent != Extent::Suites && options.filter.is_none() {
+        let missing = quick::FEATURES.iter().find(|part| !report.has(part));
+        ensure!(
+            missing.is_none(),
+            "BUG: {missing:?} of the quick run names no test"
+        );
+    }
+    if settings.extent == Extent::Quick {
+        println!(
+            "left out: most tests of netns, engines and vm, such as failures, fuzzing and netkit (add --full)"
+        );
+    }
+    if settings.extent != Extent::Suites {
+        println!("left out: repetitions, services and further kernels (add --all)");
+        println!(
+            "left out: the suites upgrade, package, firewalls, arm64, cards and stacks (name one)"
+        );
+    }
     Ok(ExitCode::from(u8::from(report.failed() > 0)))
 }
 
@@ -199,6 +229,12 @@ fn filterset(suites: &[Suite], options: &Options) -> String {
     match &options.filter {
         // `\u{…}` keeps every character a part of the name.
         Some(filter) => parts.push(format!("test(~{})", filter.escape_unicode())),
+        None if options.extent() == Extent::Quick => {
+            let features = quick::FEATURES.join(") | test(");
+            parts.push(format!(
+                "(kind(lib) | kind(bin) | binary(=program) | test({features}))"
+            ));
+        }
         None if !options.all => {
             parts.extend(REPETITIONS.iter().map(|part| format!("!test({part})")));
         }

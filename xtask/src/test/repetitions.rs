@@ -1,7 +1,7 @@
 //! What only `--all` runs. A filter finds these tests, too.
 
 /// Parts of the names of tests that repeat another one with other inputs or at a larger scale. The comments name what
-/// every run has.
+/// a full run has.
 pub(super) const REPETITIONS: &[&str] = &[
     // Each operation of Docker by itself.
     "random::nothing_lasts",
@@ -11,29 +11,8 @@ pub(super) const REPETITIONS: &[&str] = &[
     "a_cut_link_a_crashed_dockerd_and_a_copy_of_the_managers_disk",
     // The tutorial, and a service that changes its network.
     "manual::a_running_stack_moves",
-    // Agents that are killed, and for pings also with another configuration.
-    "no_ping_is_lost_when_agents_are_stopped_and_started",
-    "a_stream_goes_on_when_agents_are_stopped_and_started",
-    "a_stream_goes_on_when_agents_start_with_another_configuration",
-    "nothing_is_left_of_an_agent_that_was_stopped",
-    // Each family of the underlay and each mode, but not each pair of them.
-    "every_size_crosses_natively_on_an_ipv6_underlay",
-    "every_size_crosses_by_the_device_on_an_ipv4_underlay",
-    "questions_over_an_ipv6_underlay_are_answered_by_the_device",
-    "questions_over_an_ipv4_underlay_are_answered_natively",
-    "the_kernels_device_encapsulates_on_an_ipv4_underlay",
-    "large_datagrams_arrive_whole_on_an_ipv4_underlay",
-    "large_datagrams_arrive_whole_in_device_mode",
+    // The same on an IPv4 underlay.
     "the_hosts_policies_apply_to_vxlan_on_an_ipv6_underlay",
-    "learns_the_right_one_on_an_ipv6_underlay",
-    "tcp_finds_the_mtu_in_device_mode",
-    "no_outer_packet_is_too_large_on_an_ipv4_underlay_without_offloads",
-    "no_outer_packet_is_too_large_in_device_mode_without_offloads",
-    "what_may_be_fragmented_arrives_in_device_mode",
-    "the_program_encapsulates_on_an_ipv4_underlay",
-    "an_ipv4_underlay_leaves_1450_bytes",
-    // The MTUs of an IPv6 underlay and of a larger one.
-    "a_narrow_underlay_leaves_less",
     // The same with TCX.
     "it_follows_the_configuration_beside_filters",
     // The default settings, which balance by packets as well.

@@ -15,6 +15,7 @@ const NOTE: &str = "note: ";
 pub(super) struct Report {
     /// The number of tests and the sum of their seconds, by test program. The crates' own tests count as `unit`.
     programs: BTreeMap<String, (usize, f64)>,
+    names: Vec<String>,
     notes: BTreeSet<String>,
     /// The full name of each test that has failed, and how.
     failures: Vec<String>,
@@ -41,6 +42,7 @@ impl Report {
         let binary = attribute("classname")?;
         let program = binary.strip_prefix("overlay-tests::").unwrap_or("unit");
         let (count, seconds) = self.programs.entry(program.to_owned()).or_default();
+        self.names.push(attribute("name")?.to_owned());
         *count += 1;
         *seconds += attribute("time")?.parse::<f64>()?;
         for part in test.children() {
@@ -59,6 +61,11 @@ impl Report {
             }
         }
         Ok(())
+    }
+
+    /// Whether a test has run whose name contains `part`.
+    pub(super) fn has(&self, part: &str) -> bool {
+        self.names.iter().any(|name| name.contains(part))
     }
 
     pub(super) fn failed(&self) -> usize {

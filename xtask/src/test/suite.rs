@@ -31,6 +31,17 @@ pub(super) const DEFAULT_KERNELS: [&str; 2] = ["6.1", "6.12"];
 /// A kernel that lacks essential features.
 pub(super) const TOO_OLD: &str = "5.10";
 
+/// How much of its suites a run has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Extent {
+    /// A test of every feature, and one guest for each kernel.
+    Quick,
+    /// All tests on this machine, and the usual ones in guests.
+    Full,
+    /// All tests of the suites that were asked for.
+    Suites,
+}
+
 #[derive(Debug)]
 pub(super) struct Settings<'a> {
     /// Only tests whose names contain this.
@@ -38,8 +49,7 @@ pub(super) struct Settings<'a> {
     /// The release that an upgrade begins with.
     pub(super) from: &'a str,
     pub(super) tooling: &'a ToolOptions,
-    /// A default run, which has few tests on each kernel.
-    pub(super) is_short: bool,
+    pub(super) extent: Extent,
     /// Records each kernel's treatment of the programs, instead of comparing it.
     pub(super) records: bool,
 }
@@ -112,15 +122,15 @@ impl Suite {
             Self::Services => &["--test=services"],
             Self::Firewalls => &["--test=firewalls"],
             Self::Upgrade => &["--test=upgrade", "--test=guests"],
-            Self::Package => &["--test=package", "--test=one_swarm"],
+            Self::Package => &["--test=package", "--test=lifecycle"],
             Self::Engines(_) => &[
-                "--test=engines",
-                "--test=docker_swarm",
-                "--test=one_swarm",
+                "--test=containers",
+                "--test=stacks",
+                "--test=lifecycle",
                 "--test=package",
             ],
-            Self::Stacks(_) => &["--test=docker_swarm"],
-            Self::DockerSwarm(..) => &["--test=docker_swarm", "--test=guests"],
+            Self::Stacks(_) => &["--test=stacks"],
+            Self::DockerSwarm(..) => &["--test=stacks", "--test=guests"],
             Self::Arm64(_) => &["--test=vm", "--test=guests"],
             Self::Cards(_) => &["--test=cards", "--test=guests"],
             Self::Vm(_) => &["--test=vm", "--test=cluster", "--test=guests"],
@@ -139,12 +149,12 @@ impl Suite {
             Self::Upgrade => format!("binary(=upgrade) - test({ENCRYPTED})"),
             // Those have no use for an earlier release.
             Self::Package => {
-                "binary(=package) + binary(=one_swarm) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(worker::)".to_owned()
+                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(worker::)".to_owned()
             }
-            Self::Engines(_) => "binary(=engines) + (binary(=docker_swarm) & test(usual::)) \
-                + (binary(=one_swarm) - test(documents::) - test(release::)) + (binary(=package) & test(contents::))"
+            Self::Engines(_) => "binary(=containers) + (binary(=stacks) & test(usual::)) \
+                + (binary(=lifecycle) - test(documents::) - test(release::)) + (binary(=package) & test(contents::))"
                 .to_owned(),
-            Self::Stacks(_) => "binary(=docker_swarm) - test(usual::)".to_owned(),
+            Self::Stacks(_) => "binary(=stacks) - test(usual::)".to_owned(),
             Self::Arm64(_) | Self::DockerSwarm(..) | Self::Vm(_) | Self::Cards(_) => "none()".to_owned(),
         }
     }

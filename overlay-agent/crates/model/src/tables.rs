@@ -171,7 +171,8 @@ pub struct PortsKey {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NodeEntry {
     /// Index of the gateway pair's far end, or 0 without external access.
-    pub gateway_ifindex: u32,
+    #[serde(rename = "gateway_ifindex")]
+    pub gateway_far: u32,
     /// Index of its near end, to which the programs are attached, or 0.
     pub gateway_near: u32,
     /// Ethernet address of the near end.

@@ -5,10 +5,10 @@ use std::{net::IpAddr, sync::Arc};
 
 use overlay_api::{
     ApiError, advice,
-    types::{AttachRequest, DockerAttach},
+    types::{AttachRequest, DockerAttach, EndpointOptions},
 };
 use overlay_docker::engine::{Container, Engine, EngineError};
-use overlay_model::{Attachment, MacAddress, PortSpec, SourceCheck, policy::Rules};
+use overlay_model::{Attachment, MacAddress};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
@@ -32,17 +32,13 @@ struct Wanted {
     addresses: Vec<IpAddr>,
     mac: Option<MacAddress>,
     service: Option<String>,
-    aliases: Vec<String>,
-    ports: Vec<PortSpec>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    source_check: Option<SourceCheck>,
-    #[serde(default, skip_serializing_if = "Rules::is_empty")]
-    rules: Rules,
+    #[serde(flatten)]
+    options: EndpointOptions,
 }
 
 /// Attaches a running container, and remembers that.
 pub(crate) async fn attach(agent: &Agent, call: DockerAttach) -> Result<Arc<Attachment>, ApiError> {
-    check_dns_names(call.aliases.iter())?;
+    check_dns_names(call.options.aliases.iter())?;
     let records = agent.docker.clone().ok_or_else(|| {
         ApiError::conflict("Docker support is disabled in this agent").with_help(format!(
             "set `docker.enabled: true` in the configuration file and {}",
@@ -65,10 +61,7 @@ pub(crate) async fn attach(agent: &Agent, call: DockerAttach) -> Result<Arc<Atta
         addresses: call.addresses,
         mac: call.mac,
         service: call.service,
-        source_check: call.source_check,
-        rules: call.rules,
-        aliases: call.aliases,
-        ports: call.ports,
+        options: call.options,
     };
     let made = connect(agent, &container, &wanted).await?;
     wanted.endpoint.clone_from(&made.id);
@@ -159,7 +152,7 @@ pub(crate) fn keep_rules(records: &Records, endpoint: &Attachment) -> Result<(),
             .iter_mut()
             .find(|one| one.endpoint == endpoint.id)
         {
-            one.rules = endpoint.policy.rules.clone();
+            one.options.rules = endpoint.policy.rules.clone();
             let kept = records.attached.put(&container, all);
             return kept.map_err(|error| ApiError::internal(&error));
         }
@@ -179,10 +172,7 @@ async fn connect(
         addresses: wanted.addresses.clone(),
         mac: wanted.mac,
         service: wanted.service.clone(),
-        aliases: wanted.aliases.clone(),
-        ports: wanted.ports.clone(),
-        source_check: wanted.source_check,
-        rules: wanted.rules.clone(),
+        options: wanted.options.clone(),
         ..AttachRequest::default()
     };
     let membership = agent.membership(&request).await?;

@@ -42,7 +42,7 @@ pub(super) struct Detours(BTreeMap<String, Known>);
 struct Known {
     networks: Networks,
     namespace: PathBuf,
-    /// Whether it had rules when it was last guarded.
+    /// Whether the container had rules when it was last guarded.
     had_rules: Option<bool>,
 }
 

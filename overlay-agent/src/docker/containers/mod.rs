@@ -54,7 +54,7 @@ const SWARM_SERVICE: &str = "com.docker.swarm.service.id";
 pub(super) struct Containers<'a> {
     driver: &'a Arc<DockerDriver>,
     engine: &'a Engine,
-    /// Those that have endpoints here, by identifier.
+    /// The containers that have endpoints here, by identifier.
     known: BTreeMap<String, Container>,
     /// All running containers at the last comparison, by identifier.
     listed: BTreeMap<String, ListedContainer>,
@@ -77,7 +77,7 @@ pub(super) struct Containers<'a> {
 
 impl<'a> Containers<'a> {
     pub(super) fn new(driver: &'a Arc<DockerDriver>, engine: &'a Engine) -> Self {
-        // Those of an earlier connection may be about containers that have ended since.
+        // Problems from an earlier connection may be about containers that have ended since.
         driver
             .agent
             .problems
@@ -344,11 +344,11 @@ impl<'a> Containers<'a> {
                 ));
             } else {
                 let amended = driver.agent.amend(endpoint.id.clone(), names).await;
-                problems.extend(failure("could not give it its names", amended));
+                problems.extend(problem_unless_gone("could not give it its names", amended));
                 if let Ok(networks) = &networks {
                     let order = Amendment::SearchOrder(networks.search_order(&endpoint.network));
                     let amended = driver.agent.amend(endpoint.id.clone(), order).await;
-                    problems.extend(failure("could not order its networks", amended));
+                    problems.extend(problem_unless_gone("could not order its networks", amended));
                 }
             }
         }
@@ -387,7 +387,7 @@ impl<'a> Containers<'a> {
             }
             Err(error) => Err(ApiError::internal(&error)),
         };
-        problems.extend(failure(
+        problems.extend(problem_unless_gone(
             "could not apply its rules to Docker's own networks",
             guarded,
         ));
@@ -472,13 +472,16 @@ impl<'a> Containers<'a> {
                 .chain(policy.map(Box::new).map(Amendment::Policy))
             {
                 let amended = self.driver.amend(endpoint.id.clone(), amendment).await;
-                problems.extend(failure("could not give it its service and rules", amended));
+                problems.extend(problem_unless_gone(
+                    "could not give it its service and rules",
+                    amended,
+                ));
             }
         }
         problems
     }
 
-    /// Tells the other nodes whether it takes connections.
+    /// Tells the other nodes whether the task takes connections.
     fn report(&self, container: &Container) {
         let Ok(plane) = self.driver.agent.plane() else {
             return;
@@ -573,7 +576,7 @@ impl<'a> Containers<'a> {
 }
 
 /// What is not found has gone with its container.
-fn failure(what: &str, outcome: Result<(), ApiError>) -> Option<Problem> {
+fn problem_unless_gone(what: &str, outcome: Result<(), ApiError>) -> Option<Problem> {
     let error = outcome
         .err()
         .filter(|error| error.kind != ErrorKind::NotFound)?;

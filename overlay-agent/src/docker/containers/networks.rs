@@ -80,17 +80,17 @@ impl Networks {
         })
     }
 
-    /// The names of those of other drivers that the user has added.
+    /// The names of the networks of other drivers that the user has added.
     pub(super) fn added(&self) -> Vec<&str> {
         self.foreign().map(|(_, it)| it.name.as_str()).collect()
     }
 
-    /// The number of those with our driver.
+    /// The number of networks with our driver.
     pub(super) fn ours(&self) -> usize {
         self.searched.len() - self.foreign().count()
     }
 
-    /// Whether its foreign interfaces are down if it has rules.
+    /// Whether the container's foreign interfaces are set down if it has rules.
     pub(in crate::docker) fn may_close(&self) -> bool {
         self.has_ingress && self.foreign().next().is_none()
     }

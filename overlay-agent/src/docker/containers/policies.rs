@@ -41,9 +41,9 @@ const TIMEOUTS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_m
 /// The containers of this host that have rules among their labels.
 #[derive(Debug)]
 pub(in crate::docker) struct Labelled {
-    /// The namespaces of those that are known to run, by identifier.
+    /// The namespaces of the containers that are known to run, by identifier.
     running: Mutex<BTreeMap<String, PathBuf>>,
-    /// Exists while there is any, for the time in which Docker does not say.
+    /// A file that exists while some container has rules. It is read while Docker's API is down.
     marker: PathBuf,
 }
 

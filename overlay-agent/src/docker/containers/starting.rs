@@ -66,7 +66,7 @@ impl Starting {
         let networks = Networks::of(driver, &engine, &listed.endpoints)
             .await
             .ok()?;
-        // Those of legacy links have a second slash.
+        // The names of legacy links have a second slash.
         let mut names = listed.names.iter().map(|name| name.trim_start_matches('/'));
         let name = names.find(|name| !name.contains('/'))?.to_owned();
         Some(Self {

@@ -54,14 +54,14 @@ pub(super) struct Networks<'a> {
     compared: Option<Vec<ClusterNetwork>>,
     /// When the next one is due, though nothing has happened.
     next: Option<Instant>,
-    /// Those of the comparison that is under way.
+    /// The problems that the running comparison has found.
     pub(super) problems: Vec<Problem>,
 }
 
 /// Docker's networks.
 pub(super) struct Listed {
     pub(super) all: Listing<EngineNetwork>,
-    /// Those of this driver.
+    /// The networks of this driver.
     pub(super) ours: Vec<EngineNetwork>,
 }
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use overlay_datapath::bpf::DISGUISE;
+use overlay_datapath::bpf::FIREWALL_ALIAS;
 use overlay_model::subnet::overlap;
 
 use super::{
@@ -58,7 +58,7 @@ impl Rule {
 
     /// Notes a source; returns `length`.
     fn select(&mut self, ip: &str, source: &str, length: usize, is_forwarded: bool) -> usize {
-        let is_all = source.trim_end_matches("/32").parse() == Ok(IpAddr::from(DISGUISE));
+        let is_all = source.trim_end_matches("/32").parse() == Ok(IpAddr::from(FIREWALL_ALIAS));
         self.source = (!is_all).then(|| (ip.to_owned(), source.to_owned()));
         self.is_forwarded = is_forwarded || is_all;
         length

@@ -16,7 +16,7 @@ use evaluate::{Dropped, Packet, dropped};
 use ipnet::IpNet;
 use listing::Ruleset;
 use overlay_api::types::Check;
-use overlay_datapath::bpf::DISGUISE;
+use overlay_datapath::bpf::FIREWALL_ALIAS;
 use overlay_kernel::{netlink::Socket, xfrm::ESP_PORT};
 use overlay_model::{PortKey, TransitPools, transit_address};
 
@@ -290,7 +290,7 @@ fn dropped_on_way(arrived: &Packet<'_>, forwarded: &Packet<'_>) -> Option<String
 /// What forward rules see of an address behind the gateway.
 fn disguised(address: IpAddr) -> IpAddr {
     if address.is_ipv4() {
-        DISGUISE.into()
+        FIREWALL_ALIAS.into()
     } else {
         address
     }

@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
 use overlay_datapath::bpf::{
-    DISGUISE,
+    FIREWALL_ALIAS,
     marks::{CLIENT_PRIORITY, REASSEMBLE},
 };
 
@@ -40,7 +40,7 @@ pub(super) fn before_firewall(is_v4: bool, mut ports: Vec<String>) -> Chain {
     let sides = [("iifname", "saddr"), ("oifname", "daddr")];
     ports.extend(sides.map(|(side, field)| {
         // Transit addresses of IPv6 are private as they are.
-        let disguise = is_v4.then(|| format!("ip {field} set {} ", IpAddr::from(DISGUISE)));
+        let disguise = is_v4.then(|| format!("ip {field} set {} ", IpAddr::from(FIREWALL_ALIAS)));
         format!(
             "{side} \"{NEAR}\" ct state established,related,new {}accept",
             disguise.unwrap_or_default()
@@ -114,7 +114,7 @@ impl Table {
 
     /// The chains for all packets, except the one before the firewall.
     fn forwarding(&self) -> Vec<Chain> {
-        let ((ip, pool, front), disguise) = (self.words(), IpAddr::from(DISGUISE));
+        let ((ip, pool, front), disguise) = (self.words(), IpAddr::from(FIREWALL_ALIAS));
         // The programs only borrow the kernel's reassembly: the datagram is for a virtual IP, or on the direct path.
         let fragments = vec![format!("meta mark {REASSEMBLE:#x} dup to {front} drop")];
         let mut chains = vec![(

@@ -23,9 +23,9 @@ pub struct Packet {
     pub destination: Address,
     /// DSCP and ECN.
     pub class: u8,
-    /// Whether it is IPv4.
+    /// Whether the packet is IPv4.
     pub is_v4: bool,
-    /// Whether routers must not fragment it; always so for IPv6.
+    /// Whether routers must not fragment the packet; always so for IPv6.
     pub dont_fragment: bool,
     /// No fragment and no IP options: the transport header is at its usual offset.
     pub is_plain: bool,

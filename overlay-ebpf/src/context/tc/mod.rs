@@ -239,7 +239,7 @@ impl Skb {
         self.mark() | self.get().vlan_present != 0
     }
 
-    /// Whether it has the mark of an inbound xfrm state, and no VLAN tag.
+    /// Whether the packet has the mark of an inbound xfrm state, and no VLAN tag.
     #[inline(always)]
     pub(crate) fn is_decrypted(&self) -> bool {
         encryption::sender(config::mark(), self.mark()).is_some() && self.get().vlan_present == 0
@@ -446,7 +446,7 @@ impl Skb {
         Ok(())
     }
 
-    /// Whether it is a GSO packet that the kernel takes for a tunnel's.
+    /// Whether this is a GSO packet that the kernel has marked as encapsulated.
     #[inline(always)]
     pub(crate) fn is_tunnel_gso(&mut self) -> bool {
         // An inner header that does not fit into no room is refused in any case, but only after this check.

@@ -101,7 +101,7 @@ impl Key {
         bytes[ETHERNET - 8..].copy_from_slice(&self.ethernet[1].to_ne_bytes());
     }
 
-    /// Whether its frame has these Ethernet addresses.
+    /// Whether the packet's frame has these Ethernet addresses.
     #[inline(always)]
     pub fn is_between(&self, sender: &Mac, receiver: &Mac) -> bool {
         let is_start = |word: &u64, mac| {

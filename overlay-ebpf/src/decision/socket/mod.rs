@@ -10,7 +10,7 @@ use overlay_common::{
     node::{self, DNS_IPV4, DNS_IPV6, DNS_PORT, LOOPBACK_DNS_PORT},
     service::{
         Backend, EVERY_IPV4, EVERY_IPV6, PORT_BY_CLIENT, PORT_HOST, PORT_RESTRICTED, Port, PortKey,
-        Ring, VIP_BY_CLIENT, Vip, client_hash, every_like,
+        Ring, VIP_BY_CLIENT, Vip, client_hash, wildcard_for,
     },
     socket::{NAMESPACE_HOST, NAMESPACE_NETWORKS, Namespace},
     walk::Walk,
@@ -30,9 +30,9 @@ const LOOPBACK_V6: Address = Address::from_v6([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 
 pub trait Tables {
     /// The service behind a virtual address.
     fn vip(&self, key: &EndpointKey) -> Option<&Vip>;
-    /// What answers at a published port.
+    /// The service at a published port.
     fn port(&self, key: &PortKey) -> Option<&Port>;
-    /// What answers at a port of a published range.
+    /// The service at a port of a published range.
     fn port_in_range(&self, key: &PortKey) -> Option<&Port>;
     /// Whether a client may use a published port that is not open to all.
     fn is_client(&self, key: &PortKey, client: Address) -> bool;
@@ -118,7 +118,7 @@ pub fn decide(tables: &impl Tables, namespace: &Namespace, request: &Request) ->
     if request.protocol != TCP && request.protocol != UDP {
         return Decision::Leave;
     }
-    // A port may be published at every address of the node, but never where the node answers DNS.
+    // A port may be published at every address of the node, but never where the node serves DNS.
     if is_same(&request.address, &NODE_DNS) || is_same(&request.address, &NODE_DNS_V6) {
         return Decision::Leave;
     }
@@ -256,7 +256,11 @@ fn to_node_of_task(tables: &impl Tables, backend: &Backend, request: &Request) -
 /// If not, another program may have the port at the other node's address.
 #[inline(never)]
 fn is_at_every_address(tables: &impl Tables, request: &Request) -> bool {
-    let key = PortKey::single(every_like(&request.address), request.protocol, request.port);
+    let key = PortKey::single(
+        wildcard_for(&request.address),
+        request.protocol,
+        request.port,
+    );
     tables.port(&key).is_some() || tables.port_in_range(&key).is_some()
 }
 
@@ -388,7 +392,7 @@ fn is_allowed(tables: &impl Tables, published: &Port, request: &Request) -> bool
     if tables.is_client(&key, request.address) {
         return true;
     }
-    key.address = every_like(&request.address);
+    key.address = wildcard_for(&request.address);
     tables.is_client(&key, request.address)
 }
 
@@ -399,21 +403,21 @@ fn published<'a>(tables: &'a impl Tables, request: &Request) -> Option<&'a Port>
     if let Some(published) = tables.port(&key) {
         return Some(published);
     }
-    key.address = every_like(&request.address);
+    key.address = wildcard_for(&request.address);
     if let Some(published) = tables.port(&key) {
         return Some(published);
     }
     in_range(tables, request)
 }
 
-/// What answers at a port of a range, at this address or all of its family.
+/// The service at a port of a range, at this address or all of its family.
 #[inline(always)]
 fn in_range<'a>(tables: &'a impl Tables, request: &Request) -> Option<&'a Port> {
     let mut key = PortKey::single(request.address, request.protocol, request.port);
     if let Some(published) = tables.port_in_range(&key) {
         return Some(published);
     }
-    key.address = every_like(&request.address);
+    key.address = wildcard_for(&request.address);
     tables.port_in_range(&key)
 }
 

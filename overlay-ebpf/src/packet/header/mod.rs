@@ -69,7 +69,7 @@ headers! {
     pub struct Ethernet [14] {
         pub destination: [u8; 6],
         pub source: [u8; 6],
-        /// What follows.
+        /// IP protocol number of the next header.
         pub ethertype: U16,
     }
 
@@ -87,7 +87,7 @@ headers! {
         pub flags_offset: U16,
         /// Hops left.
         pub ttl: u8,
-        /// What follows.
+        /// IP protocol number of the next header.
         pub protocol: u8,
         /// Ones' complement sum over this header.
         pub checksum: U16,
@@ -274,14 +274,14 @@ impl Arp {
     pub const REQUEST: U16 = U16::new(1);
     pub const REPLY: U16 = U16::new(2);
 
-    /// Whether it tells where its sender is, and asks nothing: a reply, or gratuitous ARP (RFC 5227, 2.3).
+    /// Whether the message tells where its sender is, and asks nothing: a reply, or gratuitous ARP (RFC 5227, 2.3).
     #[inline(always)]
     pub fn is_announcement(&self) -> bool {
         self.operation == Self::REPLY
             || self.operation == Self::REQUEST && self.sender == self.target
     }
 
-    /// Whether it is ARP for IPv4 over Ethernet.
+    /// Whether the message is ARP for IPv4 over Ethernet.
     #[inline(always)]
     pub fn is_ipv4_over_ethernet(&self) -> bool {
         self.hardware.get() == 1 && self.protocol == ETHERTYPE_IPV4 && self.lengths == [6, 4]

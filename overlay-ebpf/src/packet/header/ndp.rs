@@ -55,7 +55,7 @@ impl NeighbourSolicitation {
 impl NeighbourAdvertisement {
     /// `ICMPv6` type.
     pub const TYPE: u8 = 136;
-    /// Sent in answer to a solicitation.
+    /// Sent in reply to a solicitation.
     pub const SOLICITED: u32 = 0x4000_0000;
     /// Replaces the cached address.
     pub const OVERRIDE: u32 = 0x2000_0000;

@@ -57,7 +57,7 @@ headers! {
 }
 
 impl Sctp {
-    /// Whether the packet begins an association. Then the tag for the answer comes next, in the chunk.
+    /// Whether the packet begins an association. Then the tag for the reply comes next, in the chunk.
     #[inline(always)]
     pub fn is_start(&self) -> bool {
         self.kind == INIT
@@ -70,7 +70,7 @@ impl Sctp {
     }
 }
 
-/// Ends the association of an IPv4 packet without options. `tag` is the one for the answer, if the packet is the first.
+/// Ends the association of an IPv4 packet without options. `tag` is the one for the reply, if the packet is the first.
 #[inline(always)]
 pub fn end_v4(
     ethernet: &Ethernet,
@@ -131,7 +131,7 @@ mod tests {
 
     use super::*;
 
-    fn answer_to(kind: u8, tag: Option<[u8; 4]>) -> Sctp {
+    fn reply_to(kind: u8, tag: Option<[u8; 4]>) -> Sctp {
         let packet = Sctp {
             ports: [0x9c, 0x40, 0x13, 0x88],
             tag: [1, 2, 3, 4],
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn the_first_packet_is_answered_with_the_tag_that_it_chose() {
-        let abort = answer_to(INIT, Some([9; 4]));
+        let abort = reply_to(INIT, Some([9; 4]));
 
         assert_eq!(abort.ports, [0x13, 0x88, 0x9c, 0x40]);
         assert_eq!((abort.tag, abort.kind, abort.flags), ([9; 4], 6, 0));
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn later_packets_get_their_own_tag_back() {
-        let abort = answer_to(0, None);
+        let abort = reply_to(0, None);
 
         assert_eq!((abort.tag, abort.kind, abort.flags), ([1, 2, 3, 4], 6, 1));
     }

@@ -44,7 +44,7 @@ pub struct Transport {
     pub protocol: u8,
     /// Which fragment it is, if it is one. Later ones have no header.
     pub fragment: FragmentKind,
-    /// Whether it is IPv4.
+    /// Whether the packet is IPv4.
     pub is_v4: bool,
 }
 
@@ -85,25 +85,25 @@ impl Transport {
             PROTOCOL_ICMPV6 if !self.is_v4 => 2,
             _ => return None,
         };
-        self.is_here().then_some(self.at + offset)
+        self.has_header().then_some(self.at + offset)
     }
 
     /// Offset of the Internet checksum over the ports. SCTP has another checksum.
     #[inline(always)]
     pub fn checksum(&self) -> Option<u32> {
         if self.is_v4 && self.protocol == PROTOCOL_ICMP {
-            return self.is_here().then_some(self.at + 2);
+            return self.has_header().then_some(self.at + 2);
         }
         self.pseudo_checksum()
     }
 
     /// Whether the transport header is in this frame.
     #[inline(always)]
-    pub fn is_here(&self) -> bool {
+    pub fn has_header(&self) -> bool {
         self.fragment != FragmentKind::Later
     }
 
-    /// Whether it is ICMP of the packet's own family.
+    /// Whether the protocol is ICMP of the packet's own family.
     #[inline(always)]
     pub fn is_icmp(&self) -> bool {
         self.protocol
@@ -114,7 +114,7 @@ impl Transport {
             }
     }
 
-    /// Whether it begins with two ports.
+    /// Whether the transport header begins with two ports.
     #[inline(always)]
     pub fn has_ports(&self) -> bool {
         matches!(
@@ -233,7 +233,7 @@ fn icmp(kind: u8, is_v4: bool) -> Icmp {
 /// The flags of a TCP header that is in the frame up to its checksum, or 0 for other protocols.
 #[inline(always)]
 pub fn tcp_flags<B: Bytes>(frame: &Frame<B>, transport: &Transport) -> Result<u8, Reason> {
-    if transport.protocol != PROTOCOL_TCP || !transport.is_here() {
+    if transport.protocol != PROTOCOL_TCP || !transport.has_header() {
         return Ok(0);
     }
     let Copied([flags, ..]) = frame.0.copy::<5>(transport.at + 13)?;

@@ -2,7 +2,7 @@
 //! adds whether the connection is allowed, and to which task it belongs.
 
 use overlay_common::{
-    flow::{FLOW_DIRECT, FlowKey, progress::SILENT},
+    flow::{FLOW_NO_NAT, FlowKey, progress::SILENT},
     policy::{ALLOWED_BY_RECEIVER, ALLOWED_BY_SENDER},
 };
 use overlay_ebpf::{
@@ -70,7 +70,7 @@ pub(in crate::program) fn track(
     }
     if needs != RECEIVER_RULES {
         match lookup(&connection.key) {
-            Some(entry) if entry.flow().kind != FLOW_DIRECT => return track_nat(entry, connection),
+            Some(entry) if entry.flow().kind != FLOW_NO_NAT => return track_nat(entry, connection),
             Some(entry) if !is_from_peer => {
                 if !track_egress(entry, connection) {
                     return false;
@@ -95,7 +95,7 @@ pub(in crate::program) fn track_to_outside(connection: &Connection, hops: u8) ->
     }
     // Otherwise the packet may be a reply to the client of a published port.
     let is_outgoing = match lookup(key) {
-        Some(entry) => entry.flow().kind == FLOW_DIRECT && track_egress(entry, connection),
+        Some(entry) => entry.flow().kind == FLOW_NO_NAT && track_egress(entry, connection),
         None => connection.tracking.needs & SENDER_RULES == 0,
     };
     if is_outgoing {
@@ -111,7 +111,7 @@ fn track_ingress(connection: &Connection) -> bool {
     let Some(entry) = lookup(key) else {
         return false;
     };
-    let is_allowed = entry.flow().kind == FLOW_DIRECT
+    let is_allowed = entry.flow().kind == FLOW_NO_NAT
         && !is_syn(flags)
         && conntrack::is_allowed(entry, key, ALLOWED_BY_SENDER);
     if is_allowed {

@@ -82,7 +82,7 @@ pub(crate) fn count_outcome(service: u32, backend: u32, outcome: Outcome) {
     }
 }
 
-/// ParsedHeaders from the endpoint.
+/// Seen from the endpoint.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Direction {
     Sent,
@@ -110,7 +110,7 @@ fn interval() -> u32 {
     1 + context::random() % (2 * SAMPLE - 1)
 }
 
-/// Adds a packet to what two addresses have sent to each other, for all those that were not sampled.
+/// Adds a packet to what two addresses have sent to each other, weighted for the packets that were not sampled.
 #[inline(never)]
 fn sample(frame: &TcFrame, ifindex: u32, length: u32, direction: Direction) {
     let Some(traffic) = map::traffic::of(ifindex) else {

@@ -171,7 +171,7 @@ fn make_room_in_refusal(frame: &mut TcFrame, packet: &Packet, peer: &Peer) -> Re
     Ok(true)
 }
 
-/// Replaces the outer headers before the frame at `AT` by those for a packet to `peer`.
+/// Replaces the outer headers before the frame at `AT` by headers for a packet to `peer`.
 #[inline(never)]
 pub(in crate::program) fn replace_outer<const AT: usize>(
     frame: &mut TcFrame,

@@ -49,6 +49,7 @@ pub(in crate::program) fn lookup(vni: u32, mac: u64, station: &mut Station) -> H
             station.peer = learned.peer;
         } else if let Some(network) = map::network::get(vni) {
             station.address = switch::origin(mac, network);
+            return lookup_route(vni, station);
         } else {
             return Holder::Unknown;
         }
@@ -62,6 +63,12 @@ pub(in crate::program) fn lookup(vni: u32, mac: u64, station: &mut Station) -> H
     if station.peer != 0 {
         return Holder::Remote;
     }
+    lookup_route(vni, station)
+}
+
+/// Finds the node that has [`Station::address`].
+#[inline(always)]
+fn lookup_route(vni: u32, station: &mut Station) -> Holder {
     match map::route::get(&EndpointKey::new(vni, station.address)) {
         None => Holder::Unknown,
         Some(route) if route.peer == NOBODY => Holder::Gone,

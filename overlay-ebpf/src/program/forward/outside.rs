@@ -39,7 +39,7 @@ pub(in crate::program) fn send(
     hints: &mut Hints,
 ) -> Result<Verdict, Reason> {
     let (key, packet) = (&parsed.key, &parsed.ip);
-    if !parsed.is_orphan && parsed.icmp != Icmp::Error {
+    if !parsed.lacks_ports && parsed.icmp != Icmp::Error {
         map::contact::note(&key.destination, key.destination_port, key.protocol());
     }
     // The way to the DNS server's address depends on the port.
@@ -47,7 +47,7 @@ pub(in crate::program) fn send(
     hints.tracking.needs |= OUTSIDE_RECEIVER;
     barrier();
     let node = map::node::get().ok_or(Reason::NoRoute)?;
-    if node.gateway_ifindex == 0 {
+    if node.gateway_far == 0 {
         return Err(Reason::NoRoute);
     }
     let network = map::network::get(interface.vni).ok_or(Reason::NoRoute)?;
@@ -98,14 +98,14 @@ pub(in crate::program) fn reassemble(
     } else {
         &interface.transit_ipv6
     };
-    if node.gateway_ifindex == 0 || transit.is_unspecified() {
+    if node.gateway_far == 0 || transit.is_unspecified() {
         return Err(Reason::UnknownFragment);
     }
 
     // Point of no return.
     rewrite::address(frame, &parsed.transport, Side::Source, transit)?;
     frame.0.store(0, &node.gateway_mac)?;
-    Ok(Verdict::redirect(node.gateway_ifindex, Walk::Outside))
+    Ok(Verdict::redirect(node.gateway_far, Walk::Outside))
 }
 
 /// DNS queries go to the server's own namespace, where no rule of the host applies. If that namespace has ended

@@ -1,4 +1,4 @@
-//! Sources that are not the sender's own. Endpoints without a source check may use those that belong to nobody else.
+//! Sources that are not the sender's own. Endpoints without a source check may use addresses that belong to nobody else.
 
 use overlay_common::{
     address::Address,

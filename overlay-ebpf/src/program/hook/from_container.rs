@@ -2,7 +2,7 @@
 
 use overlay_common::{
     address::Address,
-    endpoint::{ENDPOINT_BALANCED, EndpointKey},
+    endpoint::{ENDPOINT_REVERSE_NAT, EndpointKey},
     interface::{INTERFACE_ENCRYPTED, INTERFACE_POLICY, Interface},
     marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL},
     reason::Reason,
@@ -233,7 +233,7 @@ fn is_balanced(interface: &Interface) -> bool {
     };
     map::config::packet_lb() != 0
         && map::endpoint::get(&EndpointKey::new(interface.vni, *own))
-            .is_some_and(|endpoint| endpoint.flags & ENDPOINT_BALANCED != 0)
+            .is_some_and(|endpoint| endpoint.flags & ENDPOINT_REVERSE_NAT != 0)
 }
 
 #[inline(never)]
@@ -305,7 +305,7 @@ fn route(
     if let Some(endpoint) = map::endpoint::get(&key) {
         if mac == mac_number(&endpoint.mac) || !to_next_hop(frame, &key, mac, false, step)? {
             let verdict = deliver::into_container(frame, &endpoint, Walk::Local)?;
-            *step = if endpoint.flags & ENDPOINT_BALANCED == 0 {
+            *step = if endpoint.flags & ENDPOINT_REVERSE_NAT == 0 {
                 Step::Done(verdict)
             } else {
                 Step::ToClient(verdict)

@@ -74,7 +74,7 @@ pub(crate) fn decide<const IS_DNS: bool>(
     if admission::is_multicast(&packet.destination) {
         return Ok(Verdict::PASS);
     }
-    // "Port unreachable" would end a lookup that the next agent can answer.
+    // "Port unreachable" would fail a DNS query that the restarted agent can still answer.
     if outbound::is_dns_refusal(frame, packet) && map::socket::is_dns_awaited() {
         return Err(Reason::DnsRestart);
     }
@@ -86,7 +86,7 @@ pub(crate) fn decide<const IS_DNS: bool>(
     };
     let endpoint = map::endpoint::get(container).ok_or(Reason::UnusedTransitAddress)?;
     let network = map::network::get(container.vni).ok_or(Reason::UnusedTransitAddress)?;
-    if network.flags & NETWORK_INTERNAL != 0 && !outbound::is_dns_answer(frame, packet) {
+    if network.flags & NETWORK_INTERNAL != 0 && !outbound::is_dns_reply(frame, packet) {
         return Err(Reason::Internal);
     }
     let (length, gso_size) = (frame.0.length(), frame.0.gso_size());

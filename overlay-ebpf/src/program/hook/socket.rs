@@ -49,7 +49,7 @@ pub(crate) fn send(sock: &mut Sock) -> Allowed {
 
 /// `getpeername` and `recvmsg`: the process sees the address that it asked for, not the real one.
 #[inline(always)]
-pub(crate) fn name(sock: &mut Sock) -> Allowed {
+pub(crate) fn restore_address(sock: &mut Sock) -> Allowed {
     // This runs for every datagram on the host; most are not of our namespaces.
     if map::socket::namespace(sock.namespace()).is_some() {
         let key = OriginalDestinationKey::new(sock.cookie(), sock.address(), sock.port());
@@ -267,6 +267,6 @@ impl Tables for Maps {
 
     #[inline(always)]
     fn has_gateway(&self) -> bool {
-        map::node::get().is_some_and(|node| node.gateway_ifindex != 0)
+        map::node::get().is_some_and(|node| node.gateway_far != 0)
     }
 }

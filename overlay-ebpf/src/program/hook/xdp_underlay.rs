@@ -245,18 +245,22 @@ fn next_hop(frame: &XdpFrame, peer: &Peer, key: &FlowKey) -> Option<&'static Fib
         ethernet.is_ok_and(|ethernet| ethernet.destination == hop.sender)
     };
     if peer.ifindex == card {
-        let hop = frame.0.fib_lookup(&peer.local, &peer.remote, card)?;
+        let hop = frame.0.next_hop_through(&peer.local, &peer.remote, card)?;
         return is_for(hop).then_some(hop);
     }
     if map::node::get()?.xdp_redirect == 0 || !frame.0.is_one_buffer() {
         return None;
     }
     // The route back has the card's own address.
-    let back = frame.0.fib_lookup(&key.destination, &key.source, card)?;
+    let back = frame
+        .0
+        .next_hop_through(&key.destination, &key.source, card)?;
     if !is_for(back) {
         return None;
     }
-    frame.0.fib_lookup(&peer.local, &peer.remote, peer.ifindex)
+    frame
+        .0
+        .next_hop_through(&peer.local, &peer.remote, peer.ifindex)
 }
 
 /// Whether a datagram from a client is passed to the kernel: because it `has_to`, or because it follows one that had to.

@@ -39,7 +39,7 @@ pub(super) fn classify(
     if !parsed.transport.has_ports() {
         return Ok(Next::NotOurs);
     }
-    if parsed.is_orphan {
+    if parsed.lacks_ports {
         // Nothing shows yet whom the packet is for.
         reassembly::take_mark(frame);
         reassembly::begin(parsed);
@@ -93,7 +93,7 @@ pub(super) fn lookup_quoted(
         return Next::NotOurs;
     };
     if flow.kind != FLOW_FORWARD
-        || flow.is_outside()
+        || flow.is_legacy_masquerade()
         || flow.is_through_host() && !origin.is_through_host
         || !is_same(&error.key.destination, &key.destination)
     {

@@ -31,14 +31,14 @@ pub(in crate::program) fn is_current(
     frontend: &Frontend,
 ) -> bool {
     let flow = entry.flow();
-    if flow.is_outside()
+    if flow.is_legacy_masquerade()
         || flow.kind != FLOW_FORWARD
         || flow.service != frontend.service
         || nat::is_superseded(entry, parsed, frontend)
     {
         return false;
     }
-    // The entry's network counts: if the service has left that network meanwhile, the task drains there.
+    // Compares with the entry's network, not the service's present one, so that connections outlive the service's move.
     if flow.backend == 0 {
         return map::endpoint::exists(&EndpointKey::new(flow.vni, flow.server_address));
     }

@@ -11,7 +11,7 @@ use overlay_common::{
     flow::{FLOW_OUTSIDE, FLOW_REVERSE, FLOW_THROUGH_HOST, SCOPE_HOST, front},
     interface::Interface,
     network::GATEWAY_MAC,
-    node::{DIRECT_ALL, DIRECT_NONE, DIRECT_RETURN},
+    node::{DIRECT_ALL, DIRECT_FOR_DSR, DIRECT_NONE},
     reason::Reason,
     service::{PORT_DIRECT_RETURN, Port},
     walk::Walk,
@@ -86,7 +86,7 @@ pub(in crate::program) fn takes_direct_path(ifindex: u32, port: &Port, parsed: &
             return false;
         }
     }
-    direct == DIRECT_ALL || direct == DIRECT_RETURN && port.flags & PORT_DIRECT_RETURN != 0
+    direct == DIRECT_ALL || direct == DIRECT_FOR_DSR && port.flags & PORT_DIRECT_RETURN != 0
 }
 
 /// Whether the host has forwarded a packet to the gateway's far end. Such a packet has the Ethernet address of the near end,
@@ -94,7 +94,7 @@ pub(in crate::program) fn takes_direct_path(ifindex: u32, port: &Port, parsed: &
 #[inline(always)]
 pub(in crate::program) fn has_forwarded(frame: &TcFrame) -> bool {
     frame.0.is_for_another_host()
-        && map::node::get().is_some_and(|node| node.gateway_ifindex == frame.0.ifindex())
+        && map::node::get().is_some_and(|node| node.gateway_far == frame.0.ifindex())
 }
 
 /// Hands a client's packet from the gateway's near end to its far end.
@@ -108,7 +108,7 @@ pub(in crate::program) fn from_client(
     // The host's marks mean nothing to the programs.
     frame.0.set_mark(0);
     translate_error(frame, packet, slot)?;
-    Ok(Verdict::receive(node.gateway_ifindex))
+    Ok(Verdict::receive(node.gateway_far))
 }
 
 /// The agent's rules cannot rewrite the packet that an ICMP error quotes.
@@ -180,7 +180,7 @@ pub(in crate::program) fn track_reply(
     NonZeroU16::new(u16::from_ne_bytes(flow.server_port))
 }
 
-/// Sends a reply for which [`track_reply`] has returned `port`.
+/// Gives a reply the front address and `port` from [`track_reply`] as its source, and passes it to the host at `ovgw`.
 #[inline(always)]
 pub(in crate::program) fn send_reply(
     frame: &mut TcFrame,
@@ -232,7 +232,7 @@ pub(super) fn refuse_oversize(
     if mtu == 0 {
         return Ok(false);
     }
-    if !parsed.transport.is_here() {
+    if !parsed.transport.has_header() {
         return Err(Reason::TooBig);
     }
     respond::too_big(frame, parsed.ip.is_v4, mtu)?;

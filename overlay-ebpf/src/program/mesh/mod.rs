@@ -163,7 +163,7 @@ pub(super) fn inbound(
     send(frame, parsed, translation, walk, hints, verdict)
 }
 
-/// Makes `parsed` and `translation` those of a response, which goes back the way that the request has come.
+/// Parses a packet again that has become a reset or an ICMP error, and directs it back to where the original came from.
 #[inline(never)]
 fn turn_around(
     frame: &TcFrame,
@@ -232,7 +232,7 @@ fn to_node(
     encapsulate::to_peer(frame, tunnel, &parsed.ip, (mac, walk), peer, hints)
 }
 
-/// The Ethernet addresses of a request name its task. Nobody reads those of a reply. Returns the destination.
+/// The Ethernet addresses of a request name its task. In a reply they are unused. Returns the destination.
 #[inline(always)]
 fn write_macs(
     frame: &mut TcFrame,

@@ -36,7 +36,7 @@ pub(super) fn classify(
     published: &mut Published,
     translation: &mut Translation,
 ) -> Result<Next, Reason> {
-    if parsed.is_orphan {
+    if parsed.lacks_ports {
         return Err(Reason::UnknownFragment);
     }
     if let Some(entry) = lookup_client(origin, &parsed.key, translation) {

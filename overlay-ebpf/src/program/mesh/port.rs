@@ -4,7 +4,7 @@ use overlay_common::{
     flow::FlowKey,
     reason::Reason,
     service::{
-        PORT_BY_CLIENT, PORT_DIRECT_RETURN, PORT_HOST, PORT_RESTRICTED, Port, PortKey, every_like,
+        PORT_BY_CLIENT, PORT_DIRECT_RETURN, PORT_HOST, PORT_RESTRICTED, Port, PortKey, wildcard_for,
     },
 };
 use zerocopy::FromZeros;
@@ -64,7 +64,7 @@ pub(in crate::program) fn lookup(key: &PortKey) -> Option<&'static Port> {
     if !map::service::may_be_published(key.port) {
         return None;
     }
-    let wildcard = PortKey::single(every_like(&key.address), key.protocol, key.port);
+    let wildcard = PortKey::single(wildcard_for(&key.address), key.protocol, key.port);
     map::service::port(&wildcard)
         .or_else(|| map::service::port(key))
         .or_else(|| map::service::port_in_range(&wildcard))
@@ -89,7 +89,7 @@ fn is_allowed(port: &Port, key: &FlowKey) -> bool {
     if map::transit::endpoint_of(&client).is_some() {
         client = address;
     }
-    let mut port = port.key(every_like(&address), key.protocol(), key.destination_port);
+    let mut port = port.key(wildcard_for(&address), key.protocol(), key.destination_port);
     if map::service::is_client(&port, client) {
         return true;
     }

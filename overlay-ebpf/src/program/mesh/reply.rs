@@ -77,7 +77,7 @@ pub(in crate::program) fn send(
 /// Updates the connection of a reply, and loads its translation. False if the packet is no reply.
 #[inline(never)]
 fn track(parsed: &Parsed, translation: &mut Translation) -> bool {
-    if parsed.is_orphan {
+    if parsed.lacks_ports {
         return false;
     }
     let Some(entry) = lookup(&parsed.key, translation) else {

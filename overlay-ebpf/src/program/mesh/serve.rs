@@ -106,7 +106,8 @@ fn update(
     Ok(())
 }
 
-/// Selects the task of a new connection, and sets the entry's flags. If another node is the entry node, its choice holds.
+/// Selects the task of a new connection, and sets the entry's flags. If another node is the entry node, the task that it has
+/// named replaces the one from this node's ring, unless that task is gone.
 #[inline(never)]
 fn select(
     frame: &TcFrame,

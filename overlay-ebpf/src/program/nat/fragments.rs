@@ -1,7 +1,7 @@
 //! NAT for IP fragments. Only the first fragment has the ports, so they are stored for the later ones.
 //!
-//! A later fragment may overtake the first, and a program cannot hold it back. Those of requests are [put together by the
-//! kernel](super::reassembly). Those of replies get the ports of the latest connection between their two addresses: any
+//! A later fragment may overtake the first, and a program cannot hold it back. Fragments of requests are [put together by the
+//! kernel](super::reassembly). Fragments of replies get the ports of the latest connection between their two addresses: any
 //! connection that gives them the right source address will do. After a wrong guess the packet is lost, and its first fragment
 //! is dropped so that the loss is counted.
 
@@ -36,11 +36,11 @@ pub(in crate::program) fn expect_replies(reverse_key: &FlowKey) {
     insert_ports(&latest, &Fragment::of(reverse_key));
 }
 
-/// Stores the ports of a first fragment, or guesses those of an orphan. Also call it for packets that are no replies: their
+/// Stores the ports of a first fragment, or guesses the ports of a fragment that has overtaken the first. Also call it for packets that are no replies: their
 /// identification may be that of an earlier reply.
 #[inline(always)]
 pub(in crate::program) fn track_reply(parsed: &mut Parsed) -> Result<(), Reason> {
-    if parsed.is_orphan {
+    if parsed.lacks_ports {
         guess_ports(parsed);
         parsed.lookup_ports();
     } else if parsed.transport.fragment == FragmentKind::First {

@@ -3,7 +3,7 @@
 //!
 //! Connections that have ended count too, because the task's kernel keeps them in `TIME_WAIT`.
 
-use overlay_common::flow::{FLOW_DIRECT, FLOW_FORWARD, Flow, FlowKey};
+use overlay_common::flow::{FLOW_FORWARD, FLOW_NO_NAT, Flow, FlowKey};
 use overlay_ebpf::packet::flow::{hash, spare_port};
 
 use super::ATTEMPTS;
@@ -38,7 +38,7 @@ pub(in crate::program) fn allocate(
 fn is_free(reverse_key: &FlowKey) -> bool {
     barrier();
     lookup(reverse_key).is_none()
-        && lookup(&reverse_key.opposite()).is_none_or(|entry| entry.flow().kind != FLOW_DIRECT)
+        && lookup(&reverse_key.opposite()).is_none_or(|entry| entry.flow().kind != FLOW_NO_NAT)
 }
 
 /// Removes the client's direct connection from the same port, which would get the replies. False if it is established.
@@ -46,7 +46,7 @@ fn is_free(reverse_key: &FlowKey) -> bool {
 fn evict_direct(reverse_key: &FlowKey) -> bool {
     let key = reverse_key.opposite();
     lookup(&key).is_none_or(|entry| {
-        entry.flow().kind != FLOW_DIRECT || conntrack::evict_direct(entry, &key)
+        entry.flow().kind != FLOW_NO_NAT || conntrack::evict_direct(entry, &key)
     })
 }
 

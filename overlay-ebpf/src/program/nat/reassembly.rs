@@ -10,12 +10,12 @@ use crate::{
     program::{TcFrame, parse::Parsed},
 };
 
-/// Passes all fragments of an orphan's packet to the kernel from now on. False for protocols without ports.
+/// A fragment has overtaken the first: passes all fragments of its packet to the kernel from now on. False for protocols without ports.
 #[inline(never)]
-pub(in crate::program) fn begin(orphan: &Parsed) -> bool {
-    let has_ports = orphan.transport.has_ports();
+pub(in crate::program) fn begin(fragment: &Parsed) -> bool {
+    let has_ports = fragment.transport.has_ports();
     if has_ports {
-        pass_to_kernel(&orphan.fragment_key());
+        pass_to_kernel(&fragment.fragment_key());
     }
     has_ports
 }

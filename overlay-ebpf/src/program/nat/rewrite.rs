@@ -86,7 +86,7 @@ pub(in crate::program) fn port(
     side: Side,
     new: [u8; 2],
 ) -> Result<(), Reason> {
-    if !transport.is_here() {
+    if !transport.has_header() {
         return Ok(());
     }
     let at = transport.at + side.port_at(transport);

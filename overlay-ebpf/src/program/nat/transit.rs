@@ -1,7 +1,7 @@
 //! Stateless one-to-one NAT at the gateway: between a container's own address and its transit address, and between an address
 //! of the node and the front address.
 
-use overlay_common::{address::Address, flow::DISGUISE, reason::Reason};
+use overlay_common::{address::Address, flow::FIREWALL_ALIAS, reason::Reason};
 use overlay_ebpf::{
     arrival::admission::ETHERNET,
     packet::{
@@ -113,7 +113,7 @@ fn translate_quoted(
         Side::Destination => destination,
     };
     // A rule in `DOCKER-USER` quotes the address that it has seen.
-    if quoted != *from && quoted != DISGUISE {
+    if quoted != *from && quoted != FIREWALL_ALIAS {
         return Ok(());
     }
     rewrite::quoted_address(frame, error, error.at + QUOTE, side, (&quoted, to))

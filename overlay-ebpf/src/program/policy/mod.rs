@@ -122,7 +122,7 @@ pub(super) fn egress(
     if verdict == PolicyVerdict::Pass {
         barrier();
         sender.needs_port_remap = check.needs_port_remap;
-        if check.key.is_of_interface() {
+        if check.key.is_per_interface() {
             hints.scope = Scope::Flow;
         } else {
             (sender.session, sender.epochs) = (check.session, check.epochs);
@@ -216,14 +216,14 @@ fn is_established(check: &mut Check) -> bool {
         return true;
     }
     let is_reply = (check.session ^ stored) & SESSION_INBOUND != 0;
-    let is_of_other_endpoint = check.key.is_of_interface() && flow.ifindex() != check.ifindex;
+    let is_of_other_endpoint = check.key.is_per_interface() && flow.ifindex() != check.ifindex;
     if stored == 0 || is_of_other_endpoint || is_reply && check.is_icmp_query {
         return false;
     }
     (check.session, check.was_allowed) = (stored, true);
     // Epochs belong to addresses. The rules of a router or of a group's member belong to neither address of the packet.
     stored & SESSION_EXEMPT != 0
-        || !check.key.is_of_interface()
+        || !check.key.is_per_interface()
             && conntrack::is_allowed(entry, &check.key, ALLOWED_BY_SENDER)
 }
 

@@ -1,11 +1,11 @@
-//! Conntrack for connections without NAT: those of endpoints with rules, and those that could be mistaken for a service's.
+//! Conntrack for connections without NAT: connections of endpoints with rules, and connections that could be mistaken for a service's.
 //!
 //! On a network with services, a client's direct UDP flows have entries, so that no flow through a virtual IP takes their
 //! replies. TCP needs none: the task's reply to the SYN shows such a clash.
 
 use overlay_common::{
     endpoint::EndpointKey,
-    flow::{FLOW_DIRECT, FLOW_FORWARD, FLOW_REVERSE, Flow, progress},
+    flow::{FLOW_FORWARD, FLOW_NO_NAT, FLOW_REVERSE, Flow, progress},
 };
 use overlay_ebpf::packet::header::PROTOCOL_UDP;
 
@@ -35,7 +35,7 @@ fn update(check: &mut Check) -> bool {
     let Some(entry) = lookup(&check.key) else {
         return false;
     };
-    if entry.flow().kind == FLOW_DIRECT {
+    if entry.flow().kind == FLOW_NO_NAT {
         if check.is_syn
             && conntrack::state(entry, &check.key).is_evictable()
             && !is_retransmission(entry, check)
@@ -71,7 +71,8 @@ fn is_retransmission(entry: FlowEntry, check: &Check) -> bool {
 fn needs_entry(check: &mut Check) -> bool {
     let is_udp = check.transport.protocol == PROTOCOL_UDP;
     let has_rules = check.session != 0;
-    if !check.is_balanced || check.key.is_of_interface() || !(has_rules || is_udp || check.is_syn) {
+    if !check.is_balanced || check.key.is_per_interface() || !(has_rules || is_udp || check.is_syn)
+    {
         return has_rules;
     }
     let destination = EndpointKey::new(check.vni, check.key.destination);
@@ -94,7 +95,7 @@ fn needs_entry(check: &mut Check) -> bool {
 fn insert(check: &Check, slot: &mut Slot<Flow>) -> bool {
     let flow = slot.zeroed();
     let first = progress::first(check.transport.protocol, check.tcp_flags);
-    (flow.kind, flow.last_seen) = (FLOW_DIRECT, check.now);
+    (flow.kind, flow.last_seen) = (FLOW_NO_NAT, check.now);
     flow.set_ifindex(check.ifindex);
     flow.state = if check.is_ingress { first << 4 } else { first };
     conntrack::set_rules(flow, check.session, check.epochs);

@@ -6,7 +6,7 @@ pub(super) mod reply;
 use overlay_common::{
     address::derived_mac,
     endpoint::EndpointKey,
-    flow::{FLOW_DIRECT, Flow, FlowKey, progress::STARTED},
+    flow::{FLOW_NO_NAT, Flow, FlowKey, progress::STARTED},
     interface::Interface,
     marks::MARK_REFUSAL,
     reason::Reason,
@@ -116,7 +116,7 @@ pub(super) fn to_task(
 #[inline(always)]
 fn needs_reassembly(frame: &mut TcFrame, parsed: &Parsed) -> Result<bool, Reason> {
     let is_reassembled = reassembly::take_mark(frame);
-    if !parsed.is_orphan {
+    if !parsed.lacks_ports {
         return Ok(!is_reassembled && reassembly::join(frame, parsed));
     }
     // The kernel of a container with a netkit pair sends in order, and nothing can be sent back to it.
@@ -166,7 +166,7 @@ fn lookup(
         return Ok(false);
     };
     // A direct entry is from before the address became a virtual IP.
-    let is_over = entry.flow().kind == FLOW_DIRECT || nat::is_superseded(entry, parsed, frontend);
+    let is_over = entry.flow().kind == FLOW_NO_NAT || nat::is_superseded(entry, parsed, frontend);
     if is_over || !load(entry.flow(), key, translation) {
         conntrack::remove(entry, key);
         if is_over || parsed.may_open() {
@@ -175,7 +175,7 @@ fn lookup(
         return Err(Reason::DeadBackend);
     }
     hints.depend_on(entry.flow());
-    // After a clash of ports (see `reply`), the client resets the other connection, and this one goes on.
+    // After `reply::remap_port`, the client's RST responds to the challenge ACK of an older connection, and must not end this one.
     let is_clash = parsed.tcp_flags & Tcp::RST != 0
         && entry.flow().client_port != [0; 2]
         && conntrack::own_progress(entry) == STARTED;
@@ -187,7 +187,7 @@ fn lookup(
 }
 
 /// Loads the translation of a connection, with the node that has its task now. False if the task is gone.
-#[inline(never)]
+#[inline(always)]
 fn load(flow: &Flow, key: &FlowKey, translation: &mut Translation) -> bool {
     translation.load(flow, key);
     if flow.backend == 0 {
@@ -280,7 +280,7 @@ fn lookup_quoted(
 ) -> Result<(), Reason> {
     let key = quote.opposite_key(error.key.vni());
     let flow = map::flow::lookup(&key).ok_or(Reason::UnknownFlow)?.flow();
-    if flow.kind == FLOW_DIRECT || !is_same(&key.destination, &error.key.destination) {
+    if flow.kind == FLOW_NO_NAT || !is_same(&key.destination, &error.key.destination) {
         return Err(Reason::UnknownFlow);
     }
     if !load(flow, &key, translation) {

@@ -102,7 +102,7 @@ fn lookup_reply(
     slot: &mut Slot<Flow>,
     hints: &mut Hints,
 ) -> bool {
-    if parsed.is_orphan || parsed.icmp == Icmp::Query {
+    if parsed.lacks_ports || parsed.icmp == Icmp::Query {
         return false;
     }
     let (key, flags) = (&parsed.key, parsed.tcp_flags);

@@ -117,11 +117,11 @@ impl Name {
     }
 
     pub(super) fn has_engines(self) -> bool {
-        (Self::Docker..=Self::DriverEncrypted).contains(&self)
+        self.as_str().starts_with("docker") || self.as_str().starts_with("driver")
     }
 
     pub(super) fn is_encrypted(self) -> bool {
-        self >= Self::DockerEncrypted
+        self.as_str().contains("encrypted") || self.as_str().ends_with("-esp")
     }
 
     /// The name of a session or a namespace.

@@ -193,6 +193,12 @@ async fn requests_of_another_version_are_refused_in_json() {
         ),
         ("POST /endpoints", "", 400, "invalid request to attach: EOF"),
         (
+            "POST /endpoints",
+            r#"{"netns":"/x","network":"x","name":"x","aliases":[],"colour":1}"#,
+            400,
+            "invalid request to attach: unknown field `colour`",
+        ),
+        (
             "POST /networks",
             r#"{"name":"x","colour":1}"#,
             400,

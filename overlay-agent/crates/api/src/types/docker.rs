@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use hyper::Method;
-use overlay_model::{MacAddress, PortSpec, SourceCheck, policy::Rules};
+use overlay_model::MacAddress;
 use serde::{Deserialize, Serialize};
 
-use super::EndpointInfo;
+use super::{EndpointInfo, EndpointOptions};
 use crate::Call;
 
 /// Attaches a running Docker container to another network, and again whenever it starts, until it is detached or
@@ -28,18 +28,8 @@ pub struct DockerAttach {
     /// Name or identifier of the service of which it is a task; the service is on the network.
     #[serde(default)]
     pub service: Option<String>,
-    /// Additional DNS names in this network.
-    #[serde(default)]
-    pub aliases: Vec<String>,
-    /// Ports published on this node.
-    #[serde(default)]
-    pub ports: Vec<PortSpec>,
-    /// `None`: as the network's option says.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub source_check: Option<SourceCheck>,
-    /// Who may connect to it, and to whom it may connect.
-    #[serde(default, skip_serializing_if = "Rules::is_empty")]
-    pub rules: Rules,
+    #[serde(flatten)]
+    pub options: EndpointOptions,
 }
 
 impl Call for DockerAttach {

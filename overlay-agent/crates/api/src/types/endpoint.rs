@@ -13,6 +13,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ApiError, Call};
 
+/// The options that every kind of attach has.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct EndpointOptions {
+    /// Additional DNS names.
+    #[serde(default)]
+    pub aliases: Vec<String>,
+    /// Ports published on this node.
+    #[serde(default)]
+    pub ports: Vec<PortSpec>,
+    /// `None`: as the network's option says.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_check: Option<SourceCheck>,
+    /// Who may connect to it, and to whom it may connect.
+    #[serde(default, skip_serializing_if = "Rules::is_empty")]
+    pub rules: Rules,
+}
+
 /// Creates an endpoint, atomically. A network that is not attachable only accepts tasks.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -34,18 +52,8 @@ pub struct AttachRequest {
     /// Name or identifier of the service of which it is a task; the service is on the network.
     #[serde(default)]
     pub service: Option<String>,
-    /// Additional DNS names in this network.
-    #[serde(default)]
-    pub aliases: Vec<String>,
-    /// Ports published on this node.
-    #[serde(default)]
-    pub ports: Vec<PortSpec>,
-    /// `None`: as the network's option says.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub source_check: Option<SourceCheck>,
-    /// Who may connect to it, and to whom it may connect.
-    #[serde(default, skip_serializing_if = "Rules::is_empty")]
-    pub rules: Rules,
+    #[serde(flatten)]
+    pub options: EndpointOptions,
     /// The rest of its policy, as Docker or another endpoint of its container has it. Only within the agent.
     #[serde(skip)]
     pub inherited: EndpointPolicy,

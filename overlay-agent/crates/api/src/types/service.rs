@@ -10,11 +10,11 @@ use hyper::Method;
 use ipnet::IpNet;
 use overlay_model::{
     ClusterService, ClusterView, EndpointMode, HealthCheck, NetworkId, PortSpec, Protocol,
-    PublishMode, PublishedPort, ServiceId, SourceCheck, TaskState, policy::Rules,
+    PublishMode, PublishedPort, ServiceId, TaskState,
 };
 use serde::{Deserialize, Serialize};
 
-use super::EndpointInfo;
+use super::{EndpointInfo, EndpointOptions};
 use crate::Call;
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -368,18 +368,8 @@ pub struct TaskAttach {
     pub netns: PathBuf,
     /// The name of its endpoints, also in DNS.
     pub name: String,
-    /// Additional DNS names.
-    #[serde(default)]
-    pub aliases: Vec<String>,
-    /// Ports published on this node.
-    #[serde(default)]
-    pub ports: Vec<PortSpec>,
-    /// `None`: as the network's option says.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub source_check: Option<SourceCheck>,
-    /// Who may connect to it, and to whom it may connect.
-    #[serde(default, skip_serializing_if = "Rules::is_empty")]
-    pub rules: Rules,
+    #[serde(flatten)]
+    pub options: EndpointOptions,
 }
 
 impl Call for TaskAttach {

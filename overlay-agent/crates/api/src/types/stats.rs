@@ -37,7 +37,7 @@ pub struct Stats {
 pub struct WalkCount {
     /// The path, as `overlay stats` calls it.
     pub walk: String,
-    /// Packets; an aggregate of several segments counts once.
+    /// Packets; a GSO packet counts once.
     pub packets: u64,
     /// Bytes, Ethernet header included.
     pub bytes: u64,

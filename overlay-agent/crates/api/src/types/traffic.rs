@@ -36,7 +36,7 @@ impl Traffic {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Volume {
-    /// Packets; an aggregate of several segments counts once.
+    /// Packets; a GSO packet counts once.
     pub packets: u64,
     /// Bytes inside the network, Ethernet header included.
     pub bytes: u64,

@@ -40,10 +40,7 @@ pub(super) async fn attach(
             addresses: request.addresses,
             mac: request.mac,
             service: request.service,
-            aliases: request.aliases,
-            ports: request.ports,
-            source_check: request.source_check,
-            rules: request.rules,
+            options: request.options,
         };
         vec![client.send(request).await?]
     } else if is_task {
@@ -51,10 +48,7 @@ pub(super) async fn attach(
             service: request.service.unwrap_or_default(),
             netns: request.netns,
             name: request.name,
-            aliases: request.aliases,
-            ports: request.ports,
-            source_check: request.source_check,
-            rules: request.rules,
+            options: request.options,
         };
         client.send(request).await?
     } else {

@@ -20,7 +20,7 @@ use clap::{
 };
 use network::NetworkCommand;
 use node::NodeCommand;
-use overlay_api::types::{AttachRequest, Event};
+use overlay_api::types::{AttachRequest, EndpointOptions, Event};
 use overlay_config::check_name;
 use overlay_dns::is_dns_name;
 use overlay_model::{MacAddress, SourceCheck};
@@ -311,10 +311,12 @@ impl TryFrom<AttachArguments> for AttachRequest {
             addresses: interface.addresses,
             mac: interface.mac,
             service: typed.task.service,
-            aliases: typed.task.alias,
-            ports: interface.ports,
-            source_check: typed.task.source_check,
-            rules: typed.task.rules.read(verb)?,
+            options: EndpointOptions {
+                aliases: typed.task.alias,
+                ports: interface.ports,
+                source_check: typed.task.source_check,
+                rules: typed.task.rules.read(verb)?,
+            },
             ..Self::default()
         })
     }

@@ -5,7 +5,9 @@ use std::{net::IpAddr, path::PathBuf, time::Duration};
 use nix::unistd;
 use overlay_api::{
     Client, ClientError, ErrorKind,
-    types::{AttachRequest, Detach, Drain, EndpointInfo, ListEndpoints, TaskAttach},
+    types::{
+        AttachRequest, Detach, Drain, EndpointInfo, EndpointOptions, ListEndpoints, TaskAttach,
+    },
 };
 use tokio::time::Instant;
 
@@ -52,10 +54,12 @@ impl<'a> Endpoints<'a> {
                 addresses: interface.addresses.clone(),
                 mac: interface.mac,
                 service: run.service.clone(),
-                aliases: [run.aliases.as_slice(), &interface.aliases].concat(),
-                ports: interface.ports.clone(),
-                source_check: run.source_check,
-                rules: run.rules.clone(),
+                options: EndpointOptions {
+                    aliases: [run.aliases.as_slice(), &interface.aliases].concat(),
+                    ports: interface.ports.clone(),
+                    source_check: run.source_check,
+                    rules: run.rules.clone(),
+                },
                 ..AttachRequest::default()
             };
             let made = self.client.send(request).await?;
@@ -75,13 +79,15 @@ impl<'a> Endpoints<'a> {
         netns: PathBuf,
     ) -> anyhow::Result<()> {
         let request = TaskAttach {
-            source_check: run.source_check,
-            rules: run.rules.clone(),
             service: service.to_owned(),
             netns,
             name: self.name.clone(),
-            aliases: run.aliases.clone(),
-            ports: run.ports.clone(),
+            options: EndpointOptions {
+                aliases: run.aliases.clone(),
+                ports: run.ports.clone(),
+                source_check: run.source_check,
+                rules: run.rules.clone(),
+            },
         };
         self.attached = self.client.send(request).await?;
         for warning in self.attached.iter().flat_map(|made| &made.warnings) {

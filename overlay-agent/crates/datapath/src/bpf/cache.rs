@@ -20,8 +20,6 @@ pub(super) struct Cache {
     port_bits: Array<MapData, u64>,
     /// What `port_bits` holds. A bit stays set until the next agent starts.
     words: Vec<u64>,
-    /// Whether [`Self::clear`] does nothing for now.
-    pub(super) is_deferred: bool,
 }
 
 // aya's `Array` does not implement `Debug`.
@@ -38,7 +36,6 @@ impl Cache {
             epochs: open(pins, map::CACHE_EPOCH)?,
             port_bits: open(pins, map::PORT_BITS)?,
             words: vec![0; PORT_WORDS as usize],
-            is_deferred: false,
         };
         for ports in published {
             cache.set(ports);
@@ -56,9 +53,6 @@ impl Cache {
 
     /// Ends all entries. Must be called after each write to a table.
     pub(super) fn clear(&mut self) -> Result<(), Error> {
-        if self.is_deferred {
-            return Ok(());
-        }
         renew(&mut self.epochs)
     }
 

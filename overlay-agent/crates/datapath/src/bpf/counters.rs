@@ -30,7 +30,7 @@ use crate::control::Program;
 /// Packets and bytes, summed over the CPUs.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Total {
-    /// Packets; an aggregate of several segments counts once.
+    /// Packets; a GSO packet counts once.
     pub packets: u64,
     /// Bytes, Ethernet header included.
     pub bytes: u64,

@@ -110,6 +110,7 @@ pub struct KernelDatapath {
     meters: Meters,
     cache: Cache,
     epochs: RuleEpochs,
+    is_in_batch: bool,
     added_qdiscs: PathBuf,
     run_dir: PathBuf,
 }
@@ -151,6 +152,7 @@ impl KernelDatapath {
             meters,
             cache: Cache::open(&pins, published)?,
             epochs: RuleEpochs::open(&pins)?,
+            is_in_batch: false,
             pins,
             config,
             added_qdiscs: uninstall::added_qdiscs(run_dir),
@@ -158,15 +160,15 @@ impl KernelDatapath {
         })
     }
 
-    /// Clears the flow cache only at [`Self::resume_clearing`], instead of after each write. That halves the time of a
-    /// first sync with a million routes.
-    pub fn defer_clearing(&mut self) {
-        self.cache.is_deferred = true;
+    /// Renews the epochs of the flow cache and of the rules only at [`Self::end_batch`], instead of after each write. That
+    /// saves three of the four system calls for each route.
+    pub fn begin_batch(&mut self) {
+        self.is_in_batch = true;
     }
 
-    pub fn resume_clearing(&mut self) -> Result<(), Error> {
-        self.cache.is_deferred = false;
-        self.cache.clear()
+    pub fn end_batch(&mut self) -> Result<(), Error> {
+        self.is_in_batch = false;
+        self.epochs.renew_all().and(self.cache.clear())
     }
 
     /// Ends the takeover from an earlier agent with other maps, once all hooks have the new programs: copies the flows
@@ -210,6 +212,9 @@ impl KernelDatapath {
 
     /// Ends what the programs have derived from an entry, which is `row` now.
     fn note_change(&mut self, key: &Key, row: Option<&Row>) -> Result<(), Error> {
+        if self.is_in_batch {
+            return Ok(());
+        }
         let maps = &self.inspector.maps;
         self.epochs
             .renew(epochs::concerned(key, row, |key| maps.get(key))?)?;

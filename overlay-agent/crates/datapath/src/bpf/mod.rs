@@ -44,7 +44,7 @@ pub use load::{DatapathConfig, program_name};
 pub use maps::map_name;
 pub use overlay_common::{
     abi::VERSION as ABI_VERSION,
-    flow::{DISGUISE, SNAT_IPV4, SNAT_IPV6, front, quota::QuotaHolder as FlowOwner},
+    flow::{FIREWALL_ALIAS, SNAT_IPV4, SNAT_IPV6, front, quota::QuotaHolder as FlowOwner},
     marks,
     policy::Judgement,
     reason::Reason,

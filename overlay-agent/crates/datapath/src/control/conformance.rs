@@ -78,7 +78,7 @@ pub(super) fn rows() -> Vec<Row> {
     };
     let node = NodeEntry {
         may_redirect: true,
-        gateway_ifindex: 12,
+        gateway_far: 12,
         gateway_near: 11,
         has_bans: [true, false],
         direct: [

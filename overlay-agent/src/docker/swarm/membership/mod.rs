@@ -172,7 +172,7 @@ struct Membership<'a> {
     is_contested: bool,
     /// When this host last rebuilt the swarm because a node was ahead of its log.
     set_back: Option<Instant>,
-    /// Those of the comparison that is under way.
+    /// The problems that the running comparison has found.
     problems: Vec<Problem>,
 }
 

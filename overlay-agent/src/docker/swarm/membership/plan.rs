@@ -14,7 +14,7 @@ const LINK_TIME_S: u64 = 120;
 #[derive(Clone, Debug)]
 pub(super) struct Ours {
     pub(super) member: Member,
-    /// Whether its agent answers.
+    /// Whether the node's agent responds.
     pub(super) is_ready: bool,
 }
 

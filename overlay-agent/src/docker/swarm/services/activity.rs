@@ -1,4 +1,4 @@
-//! Which services may have tasks that are about to end. Docker sends no event for those, and listing tasks costs the more,
+//! Which services may have tasks that are about to end. Docker sends no event for tasks, and listing tasks costs the more,
 //! the longer the swarm's history is. So they are only listed while Docker has a reason to end some. Pure.
 
 use std::{collections::BTreeMap, time::Duration};

@@ -148,7 +148,7 @@ impl<'a> Services<'a> {
             .iter()
             .filter(|it| it.is_at_rest || it.is_updating);
         *self.driver.records.excused.lock() = excused.map(|it| it.name.clone()).collect();
-        // The cluster also has those that are leaving for another driver.
+        // The cluster also has the services that are leaving for another driver.
         let is_known = |id| view.services.contains_key(&service_id(id));
         let services = survey.services.objects.iter();
         let ours = services.filter(|it| survey.is_ours(it) || is_known(&it.id));

@@ -37,7 +37,7 @@ pub(super) struct Survey {
     pub(super) listed: Arc<BTreeMap<String, EngineNetwork>>,
     /// The services of which Docker may end further tasks at any moment.
     pub(super) active: BTreeSet<String>,
-    /// The running tasks that it has decided to end: of those services, and of all that have such tasks in the cluster.
+    /// The running tasks that Docker has decided to end: of the services above, and of all services that have such tasks in the cluster.
     pub(super) ending: Vec<EngineTask>,
     /// The running tasks of services that [may be moving](Survey::moving), by service.
     pub(super) running: BTreeMap<String, Vec<EngineTask>>,
@@ -291,7 +291,7 @@ impl Survey {
     }
 
     /// The label with its ending tasks, if the cluster has not heard of one. Tasks only leave it when the service is at rest:
-    /// they have ended, or a restore of Docker's swarm has taken the decision back. Those of a node that is down stay.
+    /// they have ended, or a restore of Docker's swarm has taken the decision back. Tasks of a node that is down stay.
     fn ending(
         &self,
         service: &EngineService,
@@ -356,7 +356,7 @@ fn unclaimed_addresses(
     addresses
 }
 
-/// The ports of the label, and those of Docker that the label does not speak of.
+/// The ports of the label, and Docker's ports that the label does not name.
 fn ports(service: &EngineService, asked: &mut Labels) -> Vec<PortSpec> {
     let labelled = asked.ports.clone().unwrap_or_default();
     // The label may have been meant to restrict them.

@@ -1,8 +1,8 @@
 //! `ENDPOINT`: how each container of this node is reached. Its key, an address in a network, is also that of others.
 
 use overlay_common::endpoint::{
-    ENDPOINT_BALANCED, ENDPOINT_ENCRYPTED, ENDPOINT_PASSES_HOST_END, ENDPOINT_UNCHECKED, Endpoint,
-    EndpointKey,
+    ENDPOINT_ENCRYPTED, ENDPOINT_PASSES_HOST_END, ENDPOINT_REVERSE_NAT, ENDPOINT_UNCHECKED,
+    Endpoint, EndpointKey,
 };
 use overlay_model::{EndpointEntry, MacAddress, Place};
 
@@ -32,7 +32,7 @@ impl Codec for EndpointEntry {
             ifindex: self.ifindex,
             mtu: self.mtu,
             mac: self.mac.0,
-            flags: flag(self.balanced, ENDPOINT_BALANCED)
+            flags: flag(self.balanced, ENDPOINT_REVERSE_NAT)
                 | flag(self.is_encrypted, ENDPOINT_ENCRYPTED)
                 | flag(self.is_unchecked, ENDPOINT_UNCHECKED)
                 | flag(self.passes_host_end, ENDPOINT_PASSES_HOST_END),
@@ -44,7 +44,7 @@ impl Codec for EndpointEntry {
             ifindex: value.ifindex,
             mac: MacAddress(value.mac),
             mtu: value.mtu,
-            balanced: value.flags & ENDPOINT_BALANCED != 0,
+            balanced: value.flags & ENDPOINT_REVERSE_NAT != 0,
             is_encrypted: value.flags & ENDPOINT_ENCRYPTED != 0,
             is_unchecked: value.flags & ENDPOINT_UNCHECKED != 0,
             passes_host_end: value.flags & ENDPOINT_PASSES_HOST_END != 0,

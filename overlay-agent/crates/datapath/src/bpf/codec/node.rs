@@ -1,6 +1,6 @@
 //! `NODE`: what the programs know of this node.
 
-use overlay_common::node::{DIRECT_ALL, DIRECT_NONE, DIRECT_OPEN, DIRECT_RETURN, Node};
+use overlay_common::node::{DIRECT_ALL, DIRECT_FOR_DSR, DIRECT_NONE, DIRECT_OPEN, Node};
 use overlay_model::{DirectPath, NodeEntry, Vni};
 
 use super::Codec;
@@ -10,7 +10,7 @@ impl Codec for NodeEntry {
 
     fn encode(self) -> Node {
         Node {
-            gateway_ifindex: self.gateway_ifindex,
+            gateway_far: self.gateway_far,
             gateway_mtu: self.gateway_mtu,
             ingress_vni: self.ingress.map_or(0, u32::from),
             gateway_mac: self.gateway_mac.encode(),
@@ -18,7 +18,7 @@ impl Codec for NodeEntry {
             dns_ifindex: self.dns_ifindex,
             direct: self.direct.map(|direct| match direct {
                 DirectPath::All => DIRECT_ALL,
-                DirectPath::DirectReturn => DIRECT_RETURN,
+                DirectPath::DirectReturn => DIRECT_FOR_DSR,
                 DirectPath::Open => DIRECT_OPEN,
                 DirectPath::None => DIRECT_NONE,
             }),
@@ -30,13 +30,13 @@ impl Codec for NodeEntry {
 
     fn decode(value: Node) -> Option<Self> {
         Some(Self {
-            gateway_ifindex: value.gateway_ifindex,
+            gateway_far: value.gateway_far,
             gateway_near: value.gateway_near,
             gateway_mtu: value.gateway_mtu,
             has_bans: value.has_bans.map(|has| has != 0),
             direct: value.direct.map(|direct| match direct {
                 DIRECT_ALL => DirectPath::All,
-                DIRECT_RETURN => DirectPath::DirectReturn,
+                DIRECT_FOR_DSR => DirectPath::DirectReturn,
                 DIRECT_NONE => DirectPath::None,
                 _ => DirectPath::Open,
             }),

@@ -153,7 +153,7 @@ proptest! {
 
     #[test]
     fn nodes_survive(
-        (gateway_ifindex, gateway_near, gateway_mtu) in any::<(u32, u32, u32)>(),
+        (gateway_far, gateway_near, gateway_mtu) in any::<(u32, u32, u32)>(),
         gateway_mac in prop::option::of(mac()),
         ingress in prop::option::of(vni()),
     ) {
@@ -161,7 +161,7 @@ proptest! {
             may_redirect: true,
             has_bans: [false, true], direct: [overlay_model::DirectPath::DirectReturn, overlay_model::DirectPath::None],
         dns_ifindex: 12,
-            gateway_ifindex,
+            gateway_far,
             gateway_near,
             gateway_mac,
             gateway_mtu,

@@ -9,7 +9,7 @@ use std::{
 use overlay_common::{
     endpoint::EndpointKey,
     flow::{
-        FLOW_DIRECT, FLOW_FORWARD, FLOW_REVERSE, Flow, FlowKey,
+        FLOW_FORWARD, FLOW_NO_NAT, FLOW_REVERSE, Flow, FlowKey,
         progress::{self, ConnState},
     },
 };
@@ -166,9 +166,9 @@ impl Ends {
                 .contains(&EndpointKey::new(flow.vni, address))
         };
         match flow.kind {
-            _ if flow.is_outside() => true,
-            FLOW_DIRECT if flow.session != 0 => !self.policies.contains(&flow.ifindex()),
-            FLOW_DIRECT => !self.interfaces.contains(&flow.ifindex()),
+            _ if flow.is_legacy_masquerade() => true,
+            FLOW_NO_NAT if flow.session != 0 => !self.policies.contains(&flow.ifindex()),
+            FLOW_NO_NAT => !self.interfaces.contains(&flow.ifindex()),
             _ if flow.backend != 0 && !self.backends.contains(&flow.backend) => true,
             FLOW_FORWARD if flow.is_published(key) => {
                 flow.peer() == 0 && lacks(flow.server_address)

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use aya::maps::{Array, MapData};
 use overlay_common::{
     abi::map,
-    flow::{FLOW_DIRECT, Flow, FlowKey, progress::OPEN},
+    flow::{FLOW_NO_NAT, Flow, FlowKey, progress::OPEN},
     policy::{SESSION_EXEMPT, SESSION_INBOUND, SESSION_KNOWN, SESSION_UNLOGGED},
 };
 use overlay_model::{Attachment, Protocol};
@@ -29,7 +29,7 @@ pub enum Opener {
 /// The entry of a connection that is not translated.
 pub(super) fn direct(ifindex: u32, session: u8, (state, seen): (u8, u32)) -> Flow {
     Flow {
-        kind: FLOW_DIRECT,
+        kind: FLOW_NO_NAT,
         location: ifindex,
         state: state << 4 | state,
         last_seen: seen,

@@ -168,7 +168,7 @@ fn a_session_of_0_2_0_keeps_its_opener_and_may_be_half_closed() {
         convert(SessionKey { own: VIP, ..key }, 0)
             .unwrap()
             .0
-            .is_of_interface()
+            .is_per_interface()
     );
     assert_eq!(
         convert(

@@ -29,7 +29,7 @@ impl HostConnection {
         };
         let from = end(key.source, key.source_port);
         let to = end(key.destination, key.destination_port);
-        let (client, server, source) = if flow.is_outside() {
+        let (client, server, source) = if flow.is_legacy_masquerade() {
             (end(flow.server_address, flow.server_port), from, Some(to))
         } else if flow.is_through_host() {
             return None;

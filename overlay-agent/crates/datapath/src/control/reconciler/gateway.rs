@@ -83,7 +83,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             return ingress.map(|_| alone);
         };
         Some(NodeEntry {
-            gateway_ifindex: gateway.far,
+            gateway_far: gateway.far,
             gateway_near: gateway.near,
             gateway_mac: Some(gateway.mac),
             gateway_mtu: self.gateway_mtu.unwrap_or_default(),

@@ -39,7 +39,7 @@ pub(super) struct Own {
     /// Position in its log, if it is a manager and has a leader.
     pub(super) led_index: Option<u64>,
     pub(super) has_log: bool,
-    /// Whether it leads, and a node knows entries that its log lacks.
+    /// Whether this manager leads, and a node knows entries that its log lacks.
     pub(super) is_set_back: bool,
 }
 

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 
 use crate::scene::{NODES, OUTSIDE_ADDRESS, Scene, eventually};
 
-const STACK: &str = include_str!("../../examples/stack.yaml");
+const STACK: &str = include_str!("../../../examples/stack.yaml");
 
 const CURL: &str = "curl --silent --show-error --max-time 5";
 

@@ -2,7 +2,7 @@
 
 use crate::scene::{A, B, Scene};
 
-const FILE: &str = include_str!("../../examples/compose.yaml");
+const FILE: &str = include_str!("../../../examples/compose.yaml");
 
 fn compose(arguments: &str) -> String {
     format!(

@@ -92,7 +92,7 @@ impl Secrets {
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn dockers_api_shows_no_secret_and_its_rotations_cost_no_request_and_no_backup() {
-    let exposed = include_bytes!("../../overlay-agent/tests/format-1-132201e9/record.json");
+    let exposed = include_bytes!("../../../overlay-agent/tests/format-1-132201e9/record.json");
     assert_eq!(marks_in(exposed), ["SWMTKN", "PRIVATE KEY", "\"secret\":"]);
     let mut scene = Scene::installed(&NAMES[..=B]);
     scene.0.form_docker_swarm().expect("Docker's swarm");

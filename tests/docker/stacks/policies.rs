@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::scene::{OUTSIDE_ADDRESS, Scene, eventually};
 
-const EXAMPLE: &str = include_str!("../../examples/policies.yaml");
+const EXAMPLE: &str = include_str!("../../../examples/policies.yaml");
 
 /// The mail server of the example.
 const MAIL: &str = "192.0.2.25";

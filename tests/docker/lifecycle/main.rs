@@ -38,7 +38,12 @@ const C: usize = 2;
 const D: usize = 3;
 
 /// The program of every container.
-const PROGRAM: &[&str] = &["python3", "-S", "-c", include_str!("../engines/answer.py")];
+const PROGRAM: &[&str] = &[
+    "python3",
+    "-S",
+    "-c",
+    include_str!("../containers/answer.py"),
+];
 
 /// A client on the switch between the hosts.
 const CLIENT: &str = "192.0.2.200";
