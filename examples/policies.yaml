@@ -1,9 +1,6 @@
-# A stack that says who may talk to whom. On a manager:
+# A stack that says who may talk to whom. It joins the network `public` of proxy.yaml, so deploy that first. On a manager:
 #
 #   docker stack deploy --compose-file policies.yaml shop
-#
-# Other stacks can share the network `public`. Each then reaches only itself, and the service `nginx` of the stack
-# `proxy` reaches all.
 version: "3.8"
 
 services:
@@ -26,10 +23,6 @@ services:
     networks: [back]
 
 networks:
-  public:
-    name: public
-    driver: overlay-ebpf:latest
-    driver_opts:
-      allow-from: stack proxy_nginx
+  public: {external: true}
   back:
     driver: overlay-ebpf:latest

@@ -3,6 +3,7 @@
 use overlay_tests::{
     Container, Swarm, eventually, interrupt, process,
     swarm::{AGREED, Role, await_reply},
+    words,
 };
 
 #[test]
@@ -14,18 +15,9 @@ fn a_duplicate_name_is_reported_to_its_creator() {
     let to = eth0.need_v4().expect("an address").into();
     await_reply(&web, to, AGREED).expect("a reply");
     let container = Container::new(swarm.session(), "web2").expect("a container");
-    let path = container.namespace().path().to_string_lossy().into_owned();
     let attach = |name: &str| {
-        let arguments = [
-            "attach",
-            "--netns",
-            &path,
-            "--network",
-            "blue",
-            "--name",
-            name,
-        ];
-        process::capture(&mut swarm[1].cli(&arguments)).expect("an end")
+        let line = format!("{} --network blue", container.attach_as(name));
+        process::capture(&mut swarm[1].cli(&words(&line))).expect("an end")
     };
 
     let attached = attach("web");
@@ -62,18 +54,10 @@ fn a_node_gossips_where_its_join_says() {
     let swarm = Swarm::apart(&["a", "b"]).expect("hosts");
     swarm.init(0).expect("swarm init");
     let token = swarm.token(Role::Worker).expect("a token");
-    let joined = swarm[1].overlay(&[
-        "swarm",
-        "join",
-        "--token",
-        &token,
-        "--advertise-addr",
-        "192.0.2.2",
-        "--gossip-port",
-        "7950",
-        "192.0.2.1:2377",
-    ]);
-    joined.expect("swarm join");
+    let line = format!("swarm join --token {token} --advertise-addr 192.0.2.2 --gossip-port 7950");
+    swarm[1]
+        .overlay(&words(&format!("{line} 192.0.2.1:2377")))
+        .expect("swarm join");
 
     swarm.await_members(2).expect("members");
 

@@ -101,17 +101,8 @@ fn a_network_is_found_by_its_identifier() {
         ["blue", "red"].map(|name| overlay(&["network", "create", "--attachable", name]));
     let (blue, red) = (blue.trim(), &red[..12]);
     let guest = Container::new(swarm.session(), "box").expect("a container");
-    let netns = guest.namespace().path().display().to_string();
 
-    overlay(&[
-        "attach",
-        "--netns",
-        &netns,
-        "--name",
-        "box",
-        "--network",
-        blue,
-    ]);
+    guest.attach(&swarm[0], blue, &[]).expect("attached");
     let too_short = swarm[0].overlay(&["network", "connect", &red[..2], "box"]);
     assert!(too_short.is_err(), "{too_short:?}");
     overlay(&["network", "connect", red, "box"]);

@@ -14,16 +14,16 @@ fn shop() -> (Swarm, Container, Container) {
     swarm.network("blue", &[]).expect("a network");
     let create = ["service", "create", "--name", "shop", "--network", "blue"];
     swarm[0].overlay(&create).expect("a service");
-    let web = Container::new(swarm.session(), "web").expect("a container");
-    let task = web.attach(&swarm[0], "blue", &["--service", "shop"]);
-    task.expect("a task");
+    let (web, _) = swarm
+        .guest_with(0, "blue", "web", &["--service=shop"])
+        .expect("a task");
     let (db, _) = swarm.guest(0, "blue", "db").expect("a container");
     (swarm, web, db)
 }
 
 #[test]
 fn top_and_graph_show_what_there_is() {
-    let (swarm, _web, _db) = shop();
+    let (swarm, web, db) = shop();
 
     let mut top = String::new();
     let is_complete = || {
@@ -53,11 +53,10 @@ fn top_and_graph_show_what_there_is() {
     ] {
         assert!(graph.contains(part), "{part}:\n{graph}");
     }
+    monitor_follows_a_service(&swarm, &web, &db);
 }
 
-#[test]
-fn monitor_follows_a_service() {
-    let (swarm, web, db) = shop();
+fn monitor_follows_a_service(swarm: &Swarm, web: &Container, db: &Container) {
     let log = swarm.session().directory().join("monitor.log");
     let arguments = ["--format", "json", "monitor", "--filter", "service=shop"];
     let mut command = swarm[0].cli(&arguments);
@@ -66,7 +65,7 @@ fn monitor_follows_a_service() {
     let waits = || printed().contains("waiting for dropped packets with service=shop");
     eventually(AGREED, "waits", waits);
 
-    for sender in [&db, &web] {
+    for sender in [db, web] {
         let ping = ["-c", "1", "-W", "1", NOBODY];
         let answered = sender.namespace().command("ping").args(ping).output();
         assert!(!answered.expect("ping").status.success());

@@ -11,6 +11,7 @@ use std::{
 use overlay_tests::{
     Container, Host, Namespace, Swarm,
     traffic::{DnsAnswer, DnsLoad, DnsResults},
+    words,
 };
 use serde_json::json;
 
@@ -201,16 +202,10 @@ fn an_endpoint_with_too_many_aliases_is_found_by_its_name_and_the_first_ones() {
         aliases[13]
     );
     let asking = [
-        "run",
-        "--network",
-        "blue",
-        "--",
-        "timeout",
-        "20",
-        "sh",
-        "-c",
-        &script,
-    ];
+        words("run --network blue -- timeout 20 sh -c"),
+        vec![&script],
+    ]
+    .concat();
     swarm[1]
         .overlay(&asking)
         .expect("the other node knows the names");

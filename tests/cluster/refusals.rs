@@ -1,44 +1,66 @@
 //! Commands that a cluster refuses, with their error messages.
 
-use overlay_tests::{Swarm, swarm::Role, words};
+use overlay_tests::{Container, Host, Swarm, swarm::Role, words};
 
-fn refused(swarm: &Swarm, place: usize, arguments: &[&str], parts: &[&str]) {
-    let error = swarm[place].overlay(arguments).expect_err("a refusal");
-    let error = format!("{error:#}");
-    for part in parts {
-        assert!(error.contains(part), "{arguments:?} on {place}: {error}");
+/// Runs each command line, which must fail with its message.
+#[track_caller]
+pub(crate) fn refused(host: &Host, cases: &[(&str, &str)]) {
+    for (line, message) in cases {
+        let error = format!("{:#}", host.overlay(&words(line)).expect_err(line));
+        assert!(error.contains(message), "{line}: {error}");
     }
 }
 
 #[test]
 fn a_host_in_no_swarm_says_so() {
     let swarm = Swarm::apart(&["a"]).expect("a host");
-    let parts = ["not part of a swarm", "overlay swarm init"];
 
-    refused(&swarm, 0, &["node", "ls"], &parts);
-    refused(&swarm, 0, &["network", "create", "blue"], &parts);
-    refused(&swarm, 0, &["swarm", "leave"], &["not part of a swarm"]);
-    refused(&swarm, 0, &["swarm", "join-token", "worker"], &parts);
+    for line in ["node ls", "network create blue", "swarm join-token worker"] {
+        refused(
+            &swarm[0],
+            &[(line, "not part of a swarm"), (line, "overlay swarm init")],
+        );
+    }
+    refused(&swarm[0], &[("swarm leave", "not part of a swarm")]);
     swarm.init(0).expect("swarm init");
-    refused(
-        &swarm,
-        0,
-        &["swarm", "init", "--advertise-addr", "192.0.2.1"],
-        &["already part of a swarm"],
-    );
+    let again = "swarm init --advertise-addr 192.0.2.1";
+    refused(&swarm[0], &[(again, "already part of a swarm")]);
 }
 
 #[test]
-fn workers_change_nothing() {
+fn workers_change_nothing_and_networks_that_cannot_be_are_refused() {
     let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
-    let parts = ["not a swarm manager"];
+    swarm
+        .network("blue", &["--subnet=10.9.0.0/24"])
+        .expect("a network");
+    swarm[0]
+        .overlay(&words("network create closed"))
+        .expect("a network");
+    let container = Container::new(swarm.session(), "x").expect("a container");
+    let attach = format!("{} --network closed", container.attach_as("x"));
 
-    refused(&swarm, 1, &["network", "create", "blue"], &parts);
-    refused(&swarm, 1, &["node", "ls"], &parts);
-    refused(&swarm, 1, &["swarm", "join-token", "worker"], &parts);
-    refused(&swarm, 1, &["node", "promote", "b"], &parts);
-    refused(&swarm, 0, &["node", "demote", "a"], &["last manager"]);
-    refused(&swarm, 0, &["swarm", "leave"], &["--force"]);
+    for line in [
+        "network create red",
+        "node ls",
+        "swarm join-token worker",
+        "node promote b",
+    ] {
+        refused(&swarm[1], &[(line, "not a swarm manager")]);
+    }
+    let cases = [
+        ("node demote a", "last manager"),
+        ("swarm leave", "--force"),
+        ("network create blue", "already exists"),
+        ("network create --subnet 10.9.0.0/25 red", "overlap"),
+        ("network create --subnet 192.0.2.0/24 red", "overlap"),
+        (
+            "network create --subnet 10.8.0.0/24 --gateway 10.7.0.1 red",
+            "10.7.0.1",
+        ),
+        ("network rm red", "red"),
+        (&attach, "not manually attachable"),
+    ];
+    refused(&swarm[0], &cases);
 }
 
 #[test]
@@ -47,16 +69,8 @@ fn only_a_valid_token_lets_in() {
     swarm.init(0).expect("swarm init");
     let token = swarm.token(Role::Worker).expect("a token");
     let join = |token: &str| {
-        let arguments = [
-            "swarm",
-            "join",
-            "--token",
-            token,
-            "--advertise-addr",
-            "192.0.2.2",
-            "192.0.2.1:2377",
-        ];
-        swarm[1].overlay(&arguments)
+        let line = format!("swarm join --token {token} --advertise-addr 192.0.2.2 192.0.2.1:2377");
+        swarm[1].overlay(&words(&line))
     };
     let (rest, last) = token.split_at(token.len() - 1);
     let other = if last == "0" { "1" } else { "0" };
@@ -80,45 +94,4 @@ fn only_a_valid_token_lets_in() {
         format!("{again:#}").contains("already part of a swarm"),
         "{again:#}"
     );
-}
-
-#[test]
-fn networks_that_cannot_be_are_refused() {
-    let swarm = Swarm::start(&["a"], 1).expect("a swarm");
-    swarm
-        .network("blue", &["--subnet", "10.9.0.0/24"])
-        .expect("a network");
-
-    refused(
-        &swarm,
-        0,
-        &["network", "create", "blue"],
-        &["already exists"],
-    );
-    refused(
-        &swarm,
-        0,
-        &["network", "create", "--subnet", "10.9.0.0/25", "red"],
-        &["overlap"],
-    );
-    refused(
-        &swarm,
-        0,
-        &["network", "create", "--subnet", "192.0.2.0/24", "red"],
-        &["overlap"],
-    );
-    refused(
-        &swarm,
-        0,
-        &words("network create --subnet 10.8.0.0/24 --gateway 10.7.0.1 red"),
-        &["10.7.0.1"],
-    );
-    refused(&swarm, 0, &["network", "rm", "red"], &["red"]);
-    swarm[0]
-        .overlay(&["network", "create", "closed"])
-        .expect("a network");
-    let container = overlay_tests::Container::new(swarm.session(), "x").expect("a container");
-    let attached = container.attach(&swarm[0], "closed", &[]);
-    let error = format!("{:#}", attached.expect_err("a refusal"));
-    assert!(error.contains("not manually attachable"), "{error}");
 }

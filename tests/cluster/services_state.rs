@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use overlay_tests::{
     Container, Swarm, eventually, interrupt, link,
-    swarm::{AGREED, Role, text},
+    swarm::{AGREED, text},
     words,
 };
 use serde_json::Value;
 
-fn refused(swarm: &Swarm, place: usize, arguments: &[&str], message: &str) {
-    let error = swarm[place].overlay(arguments).expect_err("a refusal");
-    let error = format!("{error:#}");
-    assert!(error.contains(message), "{arguments:?} on {place}: {error}");
+use crate::refusals::refused;
+
+/// Runs a command line on the first host.
+#[track_caller]
+fn manage(swarm: &Swarm, line: &str) -> String {
+    swarm[0].overlay(&words(line)).expect(line)
 }
 
 fn inspect(swarm: &Swarm, place: usize, service: &str) -> Value {
@@ -23,17 +25,8 @@ fn inspect(swarm: &Swarm, place: usize, service: &str) -> Value {
 /// Attaches a container to every network of a service.
 fn task(swarm: &Swarm, place: usize, service: &str, name: &str) -> Container {
     let container = Container::new(swarm.session(), name).expect("a container");
-    let path = container.namespace().path().to_string_lossy().into_owned();
-    let line = [
-        "attach",
-        "--netns",
-        &path,
-        "--service",
-        service,
-        "--name",
-        name,
-    ];
-    swarm[place].overlay(&line).expect("attach");
+    let line = format!("{} --service {service}", container.attach_as(name));
+    swarm[place].overlay(&words(&line)).expect("attach");
     container
 }
 
@@ -59,27 +52,22 @@ fn a_port_of_mode_host_belongs_to_one_service_on_each_node() {
     swarm.network("blue", &[]).expect("a network");
     for name in ["old", "new"] {
         let port = "published=8080,target=80,mode=host";
-        let create = [
-            "service",
-            "create",
-            "--name",
-            name,
-            "--network",
-            "blue",
-            "-p",
-            port,
-        ];
-        swarm[0].overlay(&create).expect("a service");
+        manage(
+            &swarm,
+            &format!("service create --name {name} --network blue -p {port}"),
+        );
     }
     let first = task(&swarm, 0, "old", "first");
 
-    let run = ["run", "--service", "new", "--", "true"];
+    let run = "run --service new -- true";
     let message = "port 8080/tcp of this node is in use by task first of service old";
-    refused(&swarm, 0, &run, message);
+    refused(&swarm[0], &[(run, message)]);
 
-    swarm[1].overlay(&run).expect("a task on another node");
+    swarm[1]
+        .overlay(&words(run))
+        .expect("a task on another node");
     first.detach_at_once(&swarm[0], "blue").expect("detached");
-    swarm[0].overlay(&run).expect("a task at the free port");
+    manage(&swarm, run);
 }
 
 #[test]
@@ -94,59 +82,35 @@ fn the_ingress_network_is_there_and_nobody_s_to_join() {
         assert_eq!(listed[0]["subnets"][0], "10.0.0.0/24");
     }
     let container = Container::new(swarm.session(), "x").expect("a container");
-    let attached = container.attach(&swarm[0], "ingress", &[]);
-    let error = format!("{:#}", attached.expect_err("a refusal"));
-    assert!(
-        error.contains("network ingress not manually attachable"),
-        "{error}"
+    let attach = format!("{} --network ingress", container.attach_as("x"));
+    refused(
+        &swarm[0],
+        &[(&attach, "network ingress not manually attachable")],
     );
     swarm.network("mine", &[]).expect("a network");
     let mine = swarm[0].overlay_json(&["network", "inspect", "mine"]);
     assert_eq!(mine.expect("inspect")[0]["subnets"][0], "10.0.1.0/24");
 
-    let publish = ["service", "create", "--name", "web", "--publish", "8080:80"];
-    swarm[0].overlay(&publish).expect("a service");
+    let publish = "service create --name web --publish 8080:80";
+    manage(&swarm, publish);
     let message = "ingress network cannot be removed because service web depends on it";
-    refused(&swarm, 0, &["network", "rm", "--force", "ingress"], message);
-    refused(&swarm, 0, &["network", "rm", "ingress"], "--force");
-    swarm[0]
-        .overlay(&["service", "rm", "web"])
-        .expect("service rm");
-    let remove = ["network", "rm", "--force", "ingress"];
-    swarm[0].overlay(&remove).expect("network rm");
-    refused(&swarm, 0, &publish, "no ingress network is present");
-    let again = words("network create --ingress --subnet 10.7.0.0/24 mesh");
-    swarm[0].overlay(&again).expect("another ingress network");
-    swarm[0].overlay(&publish).expect("a service");
+    refused(&swarm[0], &[("network rm --force ingress", message)]);
+    refused(&swarm[0], &[("network rm ingress", "--force")]);
+    manage(&swarm, "service rm web");
+    manage(&swarm, "network rm --force ingress");
+    refused(&swarm[0], &[(publish, "no ingress network is present")]);
+    manage(&swarm, "network create --ingress --subnet 10.7.0.0/24 mesh");
+    manage(&swarm, publish);
 }
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "one story")]
 fn services_are_made_changed_and_removed() {
     let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
-    for (name, subnet) in [("front", "10.9.0.0/24"), ("back", "10.8.0.0/24")] {
-        let create = ["network", "create", "--subnet", subnet, name];
-        swarm[0].overlay(&create).expect("a network");
-    }
-    let create = [
-        "service",
-        "create",
-        "--name",
-        "web",
-        "--network",
-        "front",
-        "--publish",
-        "8080:80",
-        "--publish",
-        "81",
-        "--label",
-        "tier=front",
-        "--drain",
-        "5s",
-        "--health-tcp",
-        "80",
-    ];
-    let id = swarm[0].overlay(&create).expect("a service");
+    manage(&swarm, "network create --subnet 10.9.0.0/24 front");
+    manage(&swarm, "network create --subnet 10.8.0.0/24 back");
+    let create = "service create --name web --network front --publish 8080:80 --publish 81 \
+                  --label tier=front --drain 5s --health-tcp 80";
+    let id = manage(&swarm, create);
 
     let web = inspect(&swarm, 0, "web");
     assert_eq!(text(&web, &["id"]).expect("an id"), id.trim());
@@ -169,113 +133,59 @@ fn services_are_made_changed_and_removed() {
         .and_then(|vip| vip.split_once('/'))
         .expect("a VIP");
     let in_use = format!("{address} is the virtual IP of service web");
-    swarm
-        .network("open", &["--subnet", "10.6.0.0/24"])
-        .expect("a network");
     let container = Container::new(swarm.session(), "x").expect("a container");
-    let path = container.namespace().path().to_string_lossy().into_owned();
-    let line = [
-        "attach",
-        "--netns",
-        &path,
-        "--network",
-        "front",
-        "--service",
-        "web",
-        "--name",
-        "x",
-        "--ip",
-        address,
-    ];
-    refused(&swarm, 0, &line, &in_use);
+    let attach = container.attach_as("x");
+    let attach = format!("{attach} --network front --service web --ip {address}");
+    refused(&swarm[0], &[(&attach, &in_use)]);
+    let other = "service create --name other --network";
+    for (options, message) in [
+        (
+            "front --publish 8080:80",
+            "port '8080/tcp' is already in use by service 'web'",
+        ),
+        (
+            "front --endpoint-mode dnsrr --publish 82:80",
+            "can't be used with dnsrr mode",
+        ),
+        ("nothing", "nothing"),
+    ] {
+        refused(&swarm[0], &[(&format!("{other} {options}"), message)]);
+    }
+    let dotted = "service create --name a.b --network front";
+    refused(
+        &swarm[0],
+        &[(dotted, "name must be valid as a DNS name component")],
+    );
+    refused(&swarm[0], &[("network rm front", "in use by service web")]);
+    for line in [&format!("{other} front"), "service ls"] {
+        refused(&swarm[1], &[(line, "not a swarm manager")]);
+    }
 
-    let other = ["service", "create", "--name", "other", "--network", "front"];
-    let line = [&other[..], &["--publish", "8080:80"]].concat();
-    refused(
-        &swarm,
-        0,
-        &line,
-        "port '8080/tcp' is already in use by service 'web'",
-    );
-    let line = [
-        &other[..],
-        &["--endpoint-mode", "dnsrr", "--publish", "82:80"],
-    ]
-    .concat();
-    refused(&swarm, 0, &line, "can't be used with dnsrr mode");
-    let line = [&other[..4], &["--network", "nothing"]].concat();
-    refused(&swarm, 0, &line, "nothing");
-    let line = ["service", "create", "--name", "a.b", "--network", "front"];
-    refused(
-        &swarm,
-        0,
-        &line,
-        "name must be valid as a DNS name component",
-    );
-    refused(
-        &swarm,
-        0,
-        &["network", "rm", "front"],
-        "in use by service web",
-    );
-    refused(&swarm, 1, &other, "not a swarm manager");
-    refused(&swarm, 1, &["service", "ls"], "not a swarm manager");
-
-    let update = [
-        "service",
-        "update",
-        "--network-add",
-        "back",
-        "--network-rm",
-        "front",
-        "--publish-rm",
-        "81",
-        "--publish-add",
-        "9090:90",
-        "--label-rm",
-        "tier",
-        "--no-healthcheck",
-        "web",
-    ];
-    swarm[0].overlay(&update).expect("service update");
+    let update = "service update --network-add back --network-rm front --publish-rm 81 \
+                  --publish-add 9090:90 --label-rm tier --no-healthcheck web";
+    manage(&swarm, update);
     let web = inspect(&swarm, 0, "web");
     assert_eq!(web["spec"]["networks"][0]["name"], "back", "{web}");
     assert_eq!(web["spec"]["networks"].as_array().map(Vec::len), Some(1));
     assert_eq!(web["spec"]["labels"], serde_json::json!({}));
     assert_eq!(web["spec"]["health"], Value::Null);
     assert_eq!(web["version"]["index"], 2);
-    swarm[0]
-        .overlay(&["network", "rm", "front"])
-        .expect("network rm");
-    swarm[0]
-        .overlay(&["service", "rm", "web"])
-        .expect("service rm");
+    manage(&swarm, "network rm front");
+    manage(&swarm, "service rm web");
     refused(
-        &swarm,
-        0,
-        &["service", "inspect", "web"],
-        "service web not found",
+        &swarm[0],
+        &[("service inspect web", "service web not found")],
     );
 }
 
 #[test]
 fn tasks_go_where_their_service_goes_and_end_with_it() {
     let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
-    for name in ["front", "back"] {
-        let create = ["network", "create", name];
-        swarm[0].overlay(&create).expect("a network");
-    }
-    let create = ["service", "create", "--name", "web", "--network", "front"];
-    swarm[0].overlay(&create).expect("a service");
-    eventually(AGREED, "the worker hears of it", || {
-        let seen = swarm[1]
-            .status()
-            .map(|status| status["cluster"]["index"].clone());
-        let wanted = swarm[0]
-            .status()
-            .map(|status| status["cluster"]["index"].clone());
-        seen.ok() == wanted.ok()
-    });
+    manage(&swarm, "network create front");
+    manage(&swarm, "network create back");
+    manage(&swarm, "service create --name web --network front");
+    let index = |place: usize| swarm[place].status().expect("a status")["cluster"]["index"].clone();
+    eventually(AGREED, "the worker hears of it", || index(0) == index(1));
 
     let tasks = [
         task(&swarm, 0, "web", "web-1"),
@@ -287,9 +197,7 @@ fn tasks_go_where_their_service_goes_and_end_with_it() {
         let listing = swarm[0].overlay(&["service", "ls"]);
         listing.is_ok_and(|listing| listing.contains("2/2"))
     });
-    let listing = swarm[0]
-        .overlay(&["service", "ps", "web"])
-        .expect("service ps");
+    let listing = manage(&swarm, "service ps web");
     assert!(
         listing.contains("web-1") && listing.contains("web-2"),
         "{listing}"
@@ -303,15 +211,26 @@ fn tasks_go_where_their_service_goes_and_end_with_it() {
         "{inspected}"
     );
 
+    // The manager asks the worker why its task is unhealthy.
+    manage(
+        &swarm,
+        "service update --health-tcp 81 --health-interval 200ms web",
+    );
+    eventually(AGREED, "both tasks have a reason", || {
+        manage(&swarm, "--format json service ps web")
+            .matches("health check")
+            .count()
+            == 2
+    });
+    manage(&swarm, "service update --no-healthcheck web");
+
     // A new task may not have joined all of its networks yet.
     interrupt::pause(Duration::from_secs(5)).expect("no interruption");
-    let update = ["service", "update", "--network-add", "back", "web"];
-    swarm[0].overlay(&update).expect("service update");
+    manage(&swarm, "service update --network-add back web");
     for task in &tasks {
         await_interfaces(task, 2);
     }
-    let update = ["service", "update", "--network-rm", "front", "web"];
-    swarm[0].overlay(&update).expect("service update");
+    manage(&swarm, "service update --network-rm front web");
     for task in &tasks {
         await_interfaces(task, 1);
     }
@@ -320,9 +239,7 @@ fn tasks_go_where_their_service_goes_and_end_with_it() {
         let listing = swarm[1].overlay(&["endpoint", "ls"]);
         listing.is_ok_and(|listing| listing.contains("back") && !listing.contains("front"))
     });
-    swarm[0]
-        .overlay(&["service", "rm", "web"])
-        .expect("service rm");
+    manage(&swarm, "service rm web");
     for task in &tasks {
         await_interfaces(task, 0);
     }
@@ -330,14 +247,8 @@ fn tasks_go_where_their_service_goes_and_end_with_it() {
 
 #[test]
 fn services_outlive_all_managers() {
-    let mut swarm = Swarm::apart(&["a", "b", "c"]).expect("hosts");
-    swarm.init(0).expect("swarm init");
-    for place in [1, 2] {
-        swarm.join(place, Role::Manager).expect("swarm join");
-    }
-    swarm.await_members(3).expect("members");
-    let create = ["service", "create", "--name", "web", "--publish", "8080:80"];
-    swarm[0].overlay(&create).expect("a service");
+    let mut swarm = Swarm::start(&["a", "b", "c"], 3).expect("a swarm");
+    manage(&swarm, "service create --name web --publish 8080:80");
     let before = inspect(&swarm, 0, "web");
 
     for place in 0..3 {
@@ -360,10 +271,6 @@ fn services_outlive_all_managers() {
         let create = ["service", "create", "--name", "next", "--publish", "80"];
         swarm[2].overlay(&create).is_ok()
     });
-    refused(
-        &swarm,
-        2,
-        &words("service create --name more --publish 8080:80"),
-        "already in use by service 'web'",
-    );
+    let more = "service create --name more --publish 8080:80";
+    refused(&swarm[2], &[(more, "already in use by service 'web'")]);
 }

@@ -5,19 +5,13 @@ use std::time::Duration;
 
 use overlay_tests::{
     Swarm, eventually, interrupt,
-    swarm::{AGREED, Role, await_reply, text},
+    swarm::{AGREED, Role, await_reply},
     traffic::{Iperf, ping},
 };
 use serde_json::Value;
 
 fn networks(swarm: &Swarm, place: usize) -> Vec<String> {
-    let listed = swarm[place]
-        .overlay_json(&["network", "ls"])
-        .expect("networks");
-    let names = listed.as_array().expect("a list").iter();
-    names
-        .map(|network| text(network, &["name"]).expect("a name").to_owned())
-        .collect()
+    Vec::from_iter(swarm.networks(place).expect("networks"))
 }
 
 fn await_network(swarm: &Swarm, place: usize, name: &str, is_there: bool) {

@@ -1,7 +1,7 @@
 //! Who can put VXLAN into a network: at which devices a node's address is believed, and what containers can send.
 
 use std::{
-    net::{Ipv4Addr, SocketAddr, UdpSocket},
+    net::{Ipv4Addr, SocketAddr},
     time::Duration,
 };
 
@@ -202,9 +202,7 @@ fn a_container_cannot_send_vxlan_to_its_own_node_or_another_one() {
                 }
             }
             // As a container without raw sockets would.
-            let socket = intruder
-                .namespace()
-                .run(|| UdpSocket::bind("0.0.0.0:0"))??;
+            let socket = intruder.namespace().udp("0.0.0.0:0", TIMEOUT)?;
             socket.send_to(&[8; 4000], SocketAddr::from((node, 4789)))?;
         }
         assert_eq!(inboxes.each_ref().map(Inbox::count), [0, 0]);

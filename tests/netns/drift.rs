@@ -79,13 +79,6 @@ fn await_repairs(host: &Host, total: u64) {
     assert_eq!(repaired_total(host), total);
 }
 
-fn is_up(host: &Host, interface: &str) -> bool {
-    let flags = host
-        .namespace()
-        .exec("ip", &["-o", "link", "show", interface]);
-    flags.expect("an interface").contains(",UP")
-}
-
 /// Each step ends with the state that it began with.
 #[test]
 fn an_audit_repairs_maps_and_links() {
@@ -215,31 +208,27 @@ fn a_removed_filter_or_discipline_comes_back() {
 }
 
 #[test]
-fn a_deleted_vxlan_device_is_made_again() {
+fn devices_that_were_set_down_or_deleted_are_back_at_once() {
     let pair = pair(|config| config.encap(Encap::Device));
-    let before = link::find(pair.a.namespace(), VXLAN)
-        .expect("a device")
-        .index;
-    pair.a
-        .namespace()
-        .ip(&[format!("link delete {VXLAN}")])
-        .expect("deleted");
-
-    await_repairs(&pair.a, 2);
-
-    let after = link::find(pair.a.namespace(), VXLAN)
-        .expect("a device")
-        .index;
-    assert_eq!(after, before);
+    let (host, container) = (pair.a.namespace(), pair.a.host_end().expect("a host end"));
+    let index = || link::find(host, VXLAN).expect("a device").index;
+    let before = index();
+    for (device, total) in [(VXLAN, 1), (&container, 2)] {
+        host.ip(&[format!("link set {device} down")]).expect("down");
+        await_repairs(&pair.a, total);
+        assert!(
+            link::find(host, device).expect("a device").is_up(),
+            "{device}"
+        );
+    }
     pair.check_reach().expect("it reaches");
-}
 
-#[test]
-fn a_deleted_vxlan_device_whose_index_is_taken_gets_another() {
-    let pair = pair(|config| config.encap(Encap::Device));
-    let before = link::find(pair.a.namespace(), VXLAN)
-        .expect("a device")
-        .index;
+    host.ip(&[format!("link delete {VXLAN}")]).expect("deleted");
+    await_repairs(&pair.a, 4);
+    assert_eq!(index(), before);
+    pair.check_reach().expect("it reaches");
+
+    // Now another device takes its index.
     let taken = [
         format!("link delete {VXLAN}"),
         format!("link add squatter index {before} type bridge"),
@@ -251,25 +240,8 @@ fn a_deleted_vxlan_device_whose_index_is_taken_gets_another() {
     pair.a.namespace().ip(&taken).expect("taken");
     signal("-CONT").expect("continued");
 
-    await_repairs(&pair.a, 1);
+    await_repairs(&pair.a, 5);
 
-    pair.check_reach().expect("it reaches");
-}
-
-#[test]
-fn devices_that_were_set_down_are_up_again() {
-    let pair = pair(|config| config.encap(Encap::Device));
-    let container = pair.a.host_end().expect("a host end");
-    for (device, total) in [(VXLAN, 1), (&container, 2)] {
-        pair.a
-            .namespace()
-            .ip(&[format!("link set {device} down")])
-            .expect("down");
-
-        await_repairs(&pair.a, total);
-
-        assert!(is_up(&pair.a, device), "{device}");
-    }
     pair.check_reach().expect("it reaches");
 }
 

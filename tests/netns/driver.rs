@@ -1,6 +1,5 @@
 //! The XDP program in the driver of the underlay device: attached according to the configuration, restored after its
 //! loss, and removed. `tests/services` tests what it does.
-//! What it does, `tests/services` shows.
 
 use std::fs;
 

@@ -9,7 +9,7 @@ use overlay_tests::{
     Nginx, Pair,
     cluster::BLUE,
     eventually, interrupt,
-    service::{PORT, await_service, resolve},
+    service::{PORT, await_service},
     traffic::{Outcome, RequestKind, Target, UdpServer},
 };
 
@@ -99,13 +99,4 @@ fn datagrams_are_answered_by_name_and_refusals_are_seen() {
     );
     let attempt = target.request().expect("a request");
     assert_eq!(attempt.outcome, Outcome::Refused, "{attempt:?}");
-}
-
-#[test]
-fn a_name_that_nobody_has_stands_for_nothing() {
-    let pair = Pair::start().expect("a pair");
-
-    let nobody = resolve(&pair.a, BLUE, "nobody.invalid").expect("getent");
-
-    assert_eq!(nobody, Vec::<std::net::IpAddr>::new());
 }

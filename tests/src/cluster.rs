@@ -21,9 +21,6 @@ pub const BLUE: &str = "blue";
 /// Another network: IPv4 only.
 pub const RED: &str = "red";
 
-/// The gateway of [`BLUE`].
-pub const BLUE_GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 1, 0, 1);
-
 /// An unused address of [`BLUE`], outside all blocks.
 pub const BLUE_NOBODY: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 250);
 

@@ -63,17 +63,8 @@ impl Container {
     /// `overlay attach` on `host`, with further `options` such as `--ip`; returns the interface that appeared.
     pub fn attach(&self, host: &Host, network: &str, options: &[&str]) -> Result<Attached> {
         let before = link::list(&self.namespace)?;
-        let path = self.namespace.path().to_string_lossy();
-        let mut arguments = vec![
-            "attach",
-            "--netns",
-            &path,
-            "--network",
-            network,
-            "--name",
-            &self.name,
-        ];
-        arguments.extend(options);
+        let line = format!("{} --network {network}", self.attach_as(&self.name));
+        let arguments = [&crate::words(&line), options].concat();
         host.overlay(&arguments).with_context(|| {
             format!(
                 "attaching {} to {network} on host {}; its agent's log ends:\n{}",
@@ -90,9 +81,9 @@ impl Container {
             self.name,
             appeared.len()
         );
-        let link = appeared.remove(0);
+        let interface = appeared.remove(0);
         let mut attached = Attached {
-            link,
+            link: interface,
             v4: None,
             v6: None,
         };
@@ -103,6 +94,14 @@ impl Container {
             }
         }
         Ok(attached)
+    }
+
+    /// The start of a command line that attaches it under this name.
+    pub fn attach_as(&self, name: &str) -> String {
+        format!(
+            "attach --netns {} --name {name}",
+            self.namespace.path().display()
+        )
     }
 
     pub fn detach(&self, host: &Host, network: &str) -> Result<()> {

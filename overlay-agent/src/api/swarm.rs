@@ -23,7 +23,7 @@ use super::autolock;
 use crate::{
     agent::Agent,
     status::nodes,
-    swarm::{content, greeting::older_nodes},
+    swarm::{BY_HAND, content, greeting::older_nodes},
 };
 
 pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {
@@ -57,7 +57,12 @@ pub(super) async fn detached<T: Send + 'static>(
 
 async fn init(agent: Arc<Agent>, call: SwarmInit) -> Result<SwarmInitialized, ApiError> {
     let lifecycle = Arc::clone(agent.lifecycle()?);
-    detached(async move { lifecycle.init(call, None).await }).await
+    let is_by_hand = agent.settings.docker.is_for_swarm && !call.force_new_cluster;
+    let mut created = detached(async move { lifecycle.init(call, None).await }).await?;
+    if is_by_hand {
+        created.warnings.push(BY_HAND.to_owned());
+    }
+    Ok(created)
 }
 
 async fn join(agent: Arc<Agent>, call: SwarmJoin) -> Result<SwarmJoined, ApiError> {

@@ -254,6 +254,7 @@ impl DockerDriver {
     }
 
     async fn prepare(&self, call: CreateEndpoint) -> Result<Created, ApiError> {
+        let interface_name = call.interface_name();
         let Interface {
             address,
             ipv6,
@@ -281,6 +282,7 @@ impl DockerDriver {
             fixed,
             addresses,
             mac: mac_address,
+            interface_name,
             is_detached: false,
         };
         if !record.fixed.is_empty() {
@@ -333,7 +335,7 @@ impl DockerDriver {
         };
         let sent = self.moves.send(moved);
         sent.map_err(|_closed| ApiError::unavailable("the agent is stopping"))?;
-        Ok(joined(&network, &record.addresses, interface))
+        Ok(joined(&network, &record, interface))
     }
 
     /// Docker gives no address to two endpoints of a host. So it has given up the endpoints that still have these addresses, without telling the
@@ -531,9 +533,12 @@ impl Driver for DockerDriver {
 
 /// What is left to Docker: it moves the interface into the container, and leads the default route through the gateway if
 /// this network gives the container outside access.
-fn joined(network: &ClusterNetwork, addresses: &[IpAddr], interface: String) -> Joined {
+fn joined(network: &ClusterNetwork, record: &EndpointRecord, interface: String) -> Joined {
     let gateway = |is_ipv4| {
-        let own = addresses.iter().find(|own| own.is_ipv4() == is_ipv4)?;
+        let own = record
+            .addresses
+            .iter()
+            .find(|own| own.is_ipv4() == is_ipv4)?;
         let subnet = network.network.subnet_of(*own)?;
         let mut gateways = network.network.gateways.iter().copied();
         let gateway = gateways.find(|gateway| subnet.contains(gateway));
@@ -543,6 +548,7 @@ fn joined(network: &ClusterNetwork, addresses: &[IpAddr], interface: String) -> 
         interface_name: InterfaceName {
             src_name: interface,
             dst_prefix: "eth".to_owned(),
+            dst_name: record.interface_name.clone(),
         },
         gateway: gateway(true),
         gateway_ipv6: gateway(false),

@@ -39,7 +39,7 @@ use crate::{
     problems::{Kind, Listed},
     shared::Shared,
     status,
-    swarm::Plane,
+    swarm::{Plane, how_to_join},
 };
 
 /// Runs all checks. Users and scripts see them in this order.
@@ -177,22 +177,14 @@ fn this_host(
 /// The prerequisites, for a node that has not joined a cluster.
 fn prerequisites(docker: &DockerSettings) -> Vec<Check> {
     vec![
-        no_swarm(docker.is_for_swarm, docker.is_there()),
+        no_swarm(how_to_join(docker)),
         host::packages(),
         host::jit(),
         host::source_ports(),
     ]
 }
 
-fn no_swarm(has_plugin: bool, has_docker: bool) -> Check {
-    let remedy = if has_plugin {
-        "create a network with this driver in Docker Swarm; the node then joins by itself"
-    } else if has_docker {
-        "for Docker Swarm, run `overlay-agent enable-plugin`; without it, `overlay swarm init` or `overlay swarm join`"
-    } else {
-        "run `overlay swarm init` to create a swarm, or run `overlay swarm join-token worker` on a manager to get \
-         the command to join one"
-    };
+fn no_swarm(remedy: &str) -> Check {
     warn(
         "swarm",
         "this node is not part of a swarm, so it forwards no traffic",

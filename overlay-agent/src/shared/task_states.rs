@@ -1,43 +1,10 @@
 //! The states that this node has announced for its own tasks, and why their health checks fail. Written by the
 //! announcer and the health checks; read when tasks are listed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use overlay_model::{Attachment, Claim, NodeId, Place, TaskClaim, TaskState};
+use overlay_model::{Attachment, Claim, Place, TaskClaim, TaskState};
 use parking_lot::RwLock;
-use tokio::sync::watch;
-
-/// The health check failures that other nodes reported in response to the last query.
-#[derive(Debug, Default)]
-pub(crate) struct Answers(BTreeMap<NodeId, Answer>);
-
-#[derive(Debug, Default)]
-struct Answer {
-    /// By endpoint.
-    failures: BTreeMap<String, String>,
-    is_complete: bool,
-}
-
-impl Answers {
-    /// Whether a node has sent its last message.
-    pub(crate) fn is_complete(&self, node: NodeId) -> bool {
-        self.0.get(&node).is_some_and(|answer| answer.is_complete)
-    }
-
-    /// The failures that these nodes reported, by endpoint. A node is only trusted for the endpoints that it claims.
-    pub(crate) fn of(
-        &self,
-        nodes: &BTreeSet<NodeId>,
-        claims: &[(NodeId, Claim)],
-    ) -> BTreeMap<String, String> {
-        let asked = claims.iter().filter(|(node, _)| nodes.contains(node));
-        let failures = asked.filter_map(|(node, claim)| {
-            let failure = self.0.get(node)?.failures.get(&claim.endpoint)?;
-            Some((claim.endpoint.clone(), failure.clone()))
-        });
-        failures.collect()
-    }
-}
 
 /// The announced states, by address.
 #[derive(Debug, Default)]
@@ -45,8 +12,6 @@ pub(crate) struct TaskStates {
     announced: RwLock<BTreeMap<Place, TaskState>>,
     /// Why the last health check has failed, by endpoint.
     failures: RwLock<BTreeMap<String, String>>,
-    /// The failures reported by other nodes.
-    answers: watch::Sender<Answers>,
 }
 
 impl TaskStates {
@@ -76,25 +41,6 @@ impl TaskStates {
     /// Why the last health checks have failed, by endpoint.
     pub(crate) fn failures(&self) -> BTreeMap<String, String> {
         self.failures.read().clone()
-    }
-
-    /// Call before querying these nodes for health check failures; returns a receiver for their responses.
-    pub(crate) fn expect(&self, nodes: &BTreeSet<NodeId>) -> watch::Receiver<Answers> {
-        self.answers.send_modify(|answers| {
-            let pending = nodes.iter().map(|node| (*node, Answer::default()));
-            answers.0 = pending.collect();
-        });
-        self.answers.subscribe()
-    }
-
-    /// Records one message of a node's response.
-    pub(crate) fn record(&self, node: NodeId, failures: Vec<(String, String)>, is_last: bool) {
-        self.answers.send_modify(|answers| {
-            if let Some(answer) = answers.0.get_mut(&node) {
-                answer.failures.extend(failures);
-                answer.is_complete |= is_last;
-            }
-        });
     }
 
     fn set(&self, place: Place, state: Option<TaskState>) {
@@ -167,54 +113,6 @@ mod tests {
         assert_eq!(seen(&states, &lost), Some(TaskState::Unhealthy));
         states.withdraw(place);
         assert_eq!(seen(&states, &task), Some(TaskState::Starting));
-    }
-
-    #[test]
-    fn other_nodes_say_why_their_checks_fail_when_asked() {
-        let node = NodeId::from_random(1);
-        let (nodes, failure) = ([node].into(), |id: &str| {
-            vec![(id.to_owned(), "refused".to_owned())]
-        });
-        let states = TaskStates::default();
-        states.record(node, failure("c0"), true);
-
-        let answers = states.expect(&nodes);
-        states.record(NodeId::from_random(2), failure("c1"), true);
-        states.record(node, failure("c2"), false);
-        assert!(!answers.borrow().is_complete(node));
-        states.record(node, failure("c3"), true);
-
-        assert!(answers.borrow().is_complete(node));
-        let claims = ["c0", "c1", "c2", "c3"].map(|id| (node, claim_of(id)));
-        let known: Vec<String> = answers.borrow().of(&nodes, &claims).into_keys().collect();
-        assert_eq!(known, ["c2", "c3"]);
-    }
-
-    #[test]
-    fn a_node_cannot_explain_the_tasks_of_another() {
-        let [one, other] = [1, 2].map(NodeId::from_random);
-        let nodes = [one, other].into();
-        let states = TaskStates::default();
-        let answers = states.expect(&nodes);
-
-        states.record(other, vec![("c1".to_owned(), "made up".to_owned())], true);
-
-        let claims = [(one, claim_of("c1")), (other, claim_of("c2"))];
-        assert_eq!(answers.borrow().of(&nodes, &claims), BTreeMap::new());
-    }
-
-    fn claim_of(endpoint: &str) -> Claim {
-        Claim {
-            origin: overlay_model::policy::Origin::Plain,
-            vni: blue(),
-            address: [10, 1, 0, 2].into(),
-            name: endpoint.to_owned(),
-            endpoint: endpoint.to_owned(),
-            mac: None,
-            aliases: Vec::new(),
-            task: None,
-            index: 0,
-        }
     }
 
     #[test]

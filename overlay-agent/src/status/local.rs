@@ -28,6 +28,7 @@ use crate::{
     plumbing::endpoint_states,
     problems::{Listed, Problems},
     shared::Shared,
+    swarm::how_to_join,
     upkeep::data_directory,
 };
 
@@ -79,6 +80,7 @@ pub(crate) fn waiting(agent: &Agent, locked: bool) -> Status {
         names: None,
         encryption: None,
         resuming: agent.is_resuming(),
+        how_to_join: (!agent.is_resuming()).then(|| how_to_join(&settings.docker).to_owned()),
         locked,
         disk_fault: data_directory::write_error(&settings.data_dir),
         problems: problems(&agent.problems),
@@ -143,6 +145,7 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         names: names(shared),
         encryption: shared.encryption(),
         resuming: false,
+        how_to_join: None,
         locked: false,
         disk_fault: data_directory::write_error(&shared.settings.data_dir),
         problems: problems(&shared.problems),

@@ -86,9 +86,7 @@ async fn explained(
         unexplained.extend(remote.cloned());
         found.push((service, tasks, claims));
     }
-    let nodes = unexplained.iter().map(|(node, _)| *node).collect();
-    let failures =
-        task_failures::ask(&access.gossip, &shared.task_states, &nodes, &unexplained).await;
+    let failures = task_failures::ask(&access.questions, &unexplained).await;
     let explained = found.into_iter().map(|(service, mut tasks, claims)| {
         explain(&mut tasks, &claims, &failures);
         (service, tasks)

@@ -1,11 +1,29 @@
-//! Remedies for a node whose files are lost, shared by `doctor` and API errors.
+//! Advice about a node's membership, shared by `doctor`, `status`, the log and API errors.
 
 use std::path::PathBuf;
 
+use overlay_config::DockerSettings;
 use overlay_model::{ClusterView, NodeId, Role};
 
 const RESTORE: &str = "run `overlay swarm init --restore FILE` on this node with a backup; if you have no backup, \
                        run `overlay swarm leave --force` on every node and create a new swarm";
+
+/// The warning of `overlay swarm init` on a host whose Docker has the plugin.
+pub(crate) const BY_HAND: &str = "this cluster does not follow Docker Swarm: Docker's other nodes do not join it \
+                                  automatically, and reject tasks on its networks until they have joined. To make \
+                                  it follow, run `overlay swarm update --follow-docker`";
+
+/// For a node outside any cluster. Under Docker Swarm, a cluster that is formed by hand keeps Docker's workers out.
+pub(crate) fn how_to_join(docker: &DockerSettings) -> &'static str {
+    if docker.is_for_swarm {
+        "create a network with the driver overlay-ebpf:latest in Docker Swarm; this node then joins automatically"
+    } else if docker.is_there() {
+        "with Docker Swarm, run `overlay-agent enable-plugin`; without it, run `overlay swarm init` or `overlay \
+         swarm join`"
+    } else {
+        "run `overlay swarm init` to create one, or `overlay swarm join` to join one"
+    }
+}
 
 /// For a manager whose log is damaged or missing.
 pub(super) fn lost_log(view: &ClusterView, this: NodeId) -> String {

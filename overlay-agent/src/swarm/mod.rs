@@ -32,6 +32,7 @@ mod tasks;
 mod watcher;
 
 pub(crate) use addresses::{any_address, host_routes};
+pub(crate) use advice::{BY_HAND, how_to_join};
 pub(crate) use backup::content;
 pub(crate) use claims::unannounced_aliases;
 use controller::SwarmEvent;

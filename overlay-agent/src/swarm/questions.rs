@@ -1,4 +1,4 @@
-//! Asks other nodes about their policies, flows, probes and findings. Older releases do not answer.
+//! Asks other nodes about their policies, flows, probes, health checks and findings. Older releases do not answer.
 //!
 //! Questions and answers travel over the gossip, whose datagrams are small and may be lost. So an answer comes in parts,
 //! and the asking node repeats its question with the number of the first part that it lacks.
@@ -16,9 +16,9 @@ use tokio::{
 };
 use tracing::debug;
 
-use super::{Plane, diagnoses::Diagnoses, flow_log, paths::Probes, policies};
+use super::{Plane, diagnoses::Diagnoses, flow_log, paths::Probes, policies, task_failures};
 
-/// The first bytes of these messages; see `task_failures` for others.
+/// The first bytes of these messages. The encryption's begin with 1, and 0.3.0 has used 16.
 const QUESTION: u8 = 17;
 const PART: u8 = 18;
 
@@ -42,6 +42,8 @@ pub(crate) enum Question {
     /// The policy of its endpoint with this address.
     Subject(Place),
     Flows,
+    /// Why the health checks of its tasks fail.
+    TaskFailures,
     /// It sends the asking node probes, and says which.
     StartProbes {
         is_measuring: bool,
@@ -156,24 +158,17 @@ impl Questions {
         None
     }
 
-    /// Takes a message if it is a part of an answer, or passes it to [`answer`] if it is a question. Returns any other.
-    pub(super) fn take(
-        &self,
-        (from, message): UserMessage,
-        asked: &mpsc::Sender<UserMessage>,
-    ) -> Option<UserMessage> {
-        let is_queued = if message.first() == Some(&QUESTION) {
-            asked.try_send((from, message)).is_ok()
-        } else if let Some(part) = Part::decoded(&message) {
+    /// Takes a message if it is a part of an answer, or passes it to [`answer`] if it is a question.
+    pub(super) fn take(&self, (from, message): UserMessage, asked: &mpsc::Sender<UserMessage>) {
+        let is_queued = if let Some(part) = Part::decoded(&message) {
             let sender = self.open.lock().get(&(from, part.id)).cloned();
             sender.is_some_and(|sender| sender.try_send(part).is_ok())
         } else {
-            return Some((from, message));
+            message.first() == Some(&QUESTION) && asked.try_send((from, message)).is_ok()
         };
         if !is_queued {
-            debug!(%from, "ignoring a late or excess message");
+            debug!(%from, "ignoring a late, excess or unknown message");
         }
-        None
     }
 }
 
@@ -223,20 +218,13 @@ pub(super) async fn answer(
         let parts = (0..count).zip(bytes.chunks(PART_LENGTH));
         for (index, bytes) in parts.skip(first.into()).take(WINDOW.into()) {
             let bytes = bytes.to_vec();
-            if gossip
-                .say(
-                    from,
-                    Part {
-                        id,
-                        index,
-                        count,
-                        bytes,
-                    }
-                    .encoded(),
-                )
-                .await
-                .is_err()
-            {
+            let part = Part {
+                id,
+                index,
+                count,
+                bytes,
+            };
+            if gossip.say(from, part.encoded()).await.is_err() {
                 return;
             }
         }
@@ -255,6 +243,9 @@ async fn written(
         Question::Generation => serde_json::to_vec(&COMMANDS),
         Question::Subject(at) => serde_json::to_vec(&policies::subject_at(shared, at)),
         Question::Flows => serde_json::to_vec(&flow_log::of_node(plane).await.ok()?),
+        Question::TaskFailures => {
+            serde_json::to_vec(&task_failures::shortened(shared.task_states.failures()))
+        }
         Question::StartProbes { is_measuring } => {
             let to = view.members.get(&from)?;
             serde_json::to_vec(&questions.probes.send(view, to, is_measuring))

@@ -13,10 +13,9 @@
 //! | `health` | the desired checks, time | [`SwarmEvent`]s, failure reasons |
 //! | `groups::announce` | the multicast groups of endpoints | claims, to the gossip |
 //! | `groups::follow` | the groups of other nodes, the view | commands to the owner |
-//! | `messages` | messages from other agents | the same, to the next two tasks or to whoever has asked |
-//! | `questions` | queries about policies, flows, probes and findings | responses |
+//! | `messages` | messages from other agents | the same, to the next task or to whoever has asked |
+//! | `questions` | queries about policies, flows, probes, health checks and findings | responses |
 //! | `paths` | time | probes, problems |
-//! | `task_failures` | queries from other nodes, failure reasons | responses |
 //! | `occupancy` | queries from the local manager | the node that has an endpoint at an address |
 //! | `encryption` | the view, local networks, messages from peers, xfrm changes | xfrm states and policies, messages |
 //! | `backup` (`cluster::node::backup`, some workers) | the view, time | the managers' state, sealed, on disk |
@@ -59,7 +58,7 @@ use super::{
     ping,
     questions::{self, Questions},
     relay::{self, Announcer},
-    task_failures, tasks, watcher,
+    tasks, watcher,
 };
 use crate::{
     owner::{Command, DataPlaneError, EndpointChange, Store},
@@ -212,14 +211,8 @@ fn exchange_messages(
 ) -> (mpsc::Sender<UserMessage>, Arc<Paths>) {
     let (others, mut messages) = mpsc::channel(QUEUED_MESSAGES);
     let (ask, asked) = mpsc::channel(QUEUED_MESSAGES);
-    let (report, failures) = mpsc::channel(QUEUED_MESSAGES);
     let probes = Probes::new(Arc::clone(&plane.shared));
     let questions = Arc::new(Questions::new(gossip.clone(), probes));
-    let states = Arc::clone(&plane.shared.task_states);
-    tasks.spawn(
-        "task_failures",
-        task_failures::exchange(failures, gossip.clone(), states),
-    );
     tasks.spawn(
         "questions",
         questions::answer(
@@ -232,11 +225,7 @@ fn exchange_messages(
     let taker = Arc::clone(&questions);
     tasks.spawn("messages", async move {
         while let Some(message) = messages.recv().await {
-            if let Some(other) = taker.take(message, &ask)
-                && report.send(other).await.is_err()
-            {
-                return;
-            }
+            taker.take(message, &ask);
         }
     });
     let paths = Arc::new(Paths {

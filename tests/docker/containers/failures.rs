@@ -48,6 +48,26 @@ pub(crate) fn an_attached_container_gets_its_network_once_that_is_back(scene: &S
     scene.run(B, "client", "--network blue").reaches(&plain);
 }
 
+pub(crate) fn a_new_container_does_not_wait_for_dockers_list_of_all(scene: &Scene) {
+    const STALLING: &str = include_str!("stalling.py");
+    scene.network("blue", "");
+    scene.sh(B, &format!("cat >/run/stalling.py <<'END'\n{STALLING}END\nsystemd-run --quiet --unit stalling python3 /run/stalling.py"));
+    scene.await_success(B, "test -S /run/stalling.sock");
+    scene.sh(B, "echo 'docker: {engine: /run/stalling.sock}' >>/etc/overlay/agent.yaml; systemctl restart overlay-agent");
+    scene.await_success(B, "test -e /run/stalled");
+
+    scene.run(B, "web", "--network blue --label overlay.publish=8081:80");
+
+    let request = format!(
+        "curl --silent --max-time 2 http://{}:8081",
+        scene.address(B)
+    );
+    scene.await_success(A, &request);
+    // The agent has not given up on its first list yet, which it does after 30 s.
+    scene.refusal(B, "overlay doctor | grep 'could not list'");
+    scene.sh(B, "sed -i /stalling/d /etc/overlay/agent.yaml; systemctl restart overlay-agent; systemctl stop stalling");
+}
+
 pub(crate) fn a_removed_network_leaves_docker_once_that_agrees(scene: &Scene) {
     scene.network("blue", "");
     scene.run(B, "web", "--network blue");

@@ -36,6 +36,24 @@ pub(crate) fn a_label_publishes_ports_for_some_clients(scene: &Scene) {
     }
 }
 
+pub(crate) fn a_container_whose_port_traefik_cannot_find_is_named(scene: &Scene) {
+    scene.network("blue", "");
+    let options = "--network blue --expose 80 --label traefik.enable=true";
+    let port = "--label traefik.http.services.app.loadbalancer.server.port=80";
+
+    scene.run(A, "labelled", &format!("{options} {port}"));
+    scene.run(A, "plain", "--network blue --expose 80");
+    scene.run(A, "app", options);
+
+    let warning = "Traefik cannot find its port";
+    scene.await_success(
+        A,
+        &format!("overlay doctor | grep 'container app: {warning}'"),
+    );
+    let count = scene.sh(A, &format!("overlay doctor | grep -c '{warning}'"));
+    assert_eq!(count.trim(), "1");
+}
+
 pub(crate) fn labels_on_a_manager_define_a_service(scene: &Scene) {
     scene.network("blue", "");
     let options = "--network blue --label overlay.service=web --label overlay.publish=8080:80 \

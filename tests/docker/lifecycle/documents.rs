@@ -7,7 +7,7 @@ use overlay_tests::debian::join_command;
 use super::{A, AGREED, B, Scene};
 
 /// The images that the examples name. All stand for the image of the tests.
-const IMAGES: &str = "for image in nginx redis postgres; do docker tag box:1 $image:alpine; done";
+const IMAGES: &str = "for image in nginx redis postgres; do docker tag box:1 $image:alpine; done; docker tag box:1 traefik:v3.7";
 
 /// A file of the repository.
 pub(super) struct Document(pub(super) String);
@@ -88,6 +88,13 @@ fn the_stacks_run_in_dockers_swarm() {
 
     scene.sh(A, "docker stack rm shop");
     scene.await_absence(A, "docker network ls", "shop_");
+    // The tests' image does not understand Traefik's arguments. The stack is only needed for its network.
+    let proxy = Document::example(&scene, "proxy.yaml");
+    scene.sh(
+        A,
+        &proxy.says("docker stack deploy --compose-file proxy.yaml proxy"),
+    );
+    scene.sh(A, "docker service rm proxy_traefik");
     let policies = Document::example(&scene, "policies.yaml");
     scene.sh(
         A,

@@ -202,7 +202,11 @@ fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
     scene.sh(C, "docker swarm leave");
     scene.await_success(B, "docker node rm c");
     scene.await_nodes(B, "a:Active: b:Active:Leader d:Active:");
-    scene.await_success(C, "overlay status | grep 'not part of a swarm'");
+    scene.await_success(
+        C,
+        "overlay status | grep 'not part of a swarm: create a network'",
+    );
+    scene.sh(C, "overlay node ls 2>&1 | grep 'joins automatically'");
     // curl could not connect, or got no answer in time.
     scene.sh(
         C,

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::scene::{OUTSIDE_ADDRESS, Scene, eventually};
 
 const EXAMPLE: &str = include_str!("../../../examples/policies.yaml");
+const PROXY: &str = include_str!("../../../examples/proxy.yaml");
 
 /// The mail server of the example.
 const MAIL: &str = "192.0.2.25";
@@ -53,27 +54,32 @@ fn at(hosts: &[&str], ports: &[u16]) -> Vec<String> {
 }
 
 pub(crate) fn the_example_isolates(scene: &Scene) -> Result<()> {
-    let neighbour = |service: &str| {
+    let neighbour = |service: &str, public: Value| {
         let services = json!({service: {"image": "box:1", "networks": ["public"]}});
-        json!({"version": "3.8", "services": services, "networks": {"public": {"external": true}}})
-            .to_string()
+        json!({"version": "3.8", "services": services, "networks": {"public": public}}).to_string()
     };
+    let rule = "stack proxy_traefik";
+    ensure!(
+        PROXY.contains(&format!("allow-from: {rule}\n")),
+        "the proxy's example has another rule"
+    );
+    let public = json!({"name": "public", "driver": "overlay-ebpf:latest", "driver_opts": {"allow-from": rule}});
     scene.outside(&format!("ip address replace {MAIL}/24 dev switch"))?;
 
+    scene.deploy("proxy", &neighbour("traefik", public), "")?;
     scene.deploy(
         "store",
         EXAMPLE,
         "API_IMAGE=box:1 DB_IMAGE=box:1 BACKUP_IMAGE=box:1",
     )?;
-    scene.deploy("proxy", &neighbour("nginx"), "")?;
-    scene.deploy("blog", &neighbour("web"), "")?;
+    scene.deploy("blog", &neighbour("web", json!({"external": true})), "")?;
 
     let (inner, outer) = ([80, 5432], [443, 587]);
     let services = [
         "store_api",
         "store_db",
         "store_backup",
-        "proxy_nginx",
+        "proxy_traefik",
         "blog_web",
     ];
     let outside = at(&[OUTSIDE_ADDRESS, MAIL], &outer);
@@ -90,13 +96,13 @@ pub(crate) fn the_example_isolates(scene: &Scene) -> Result<()> {
             [at(&["store_api", "store_db"], &inner), outside.clone()].concat(),
         ),
         (
-            "proxy_nginx",
+            "proxy_traefik",
             [at(&["store_api", "blog_web"], &inner), outside.clone()].concat(),
         ),
         ("blog_web", outside.clone()),
     ];
     await_reach(scene, &[at(&services, &inner), outside].concat(), &expected)?;
-    ["blog", "proxy", "store"]
+    ["blog", "store", "proxy"]
         .iter()
         .try_for_each(|stack| scene.remove_stack(stack))
 }

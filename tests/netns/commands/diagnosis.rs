@@ -7,7 +7,7 @@ use overlay_tests::{
     Counters, Host, Pair, Single,
     cluster::BLUE_NOBODY,
     eventually, interrupt,
-    process::{self, Daemon, tail},
+    process::{Daemon, tail},
     static_config::Limits,
     traffic::ping,
 };
@@ -53,11 +53,10 @@ fn status_tells_what_the_agent_is_and_has() {
     assert_eq!(entries("PEER"), Some(1), "{status}");
     assert!(entries("CACHE") > Some(0), "{status}");
     assert!(text.contains("Node:           a (192.0.2.1)"), "{text}");
+    status_answers_while_containers_come_and_go(&single);
 }
 
-#[test]
-fn status_answers_while_containers_come_and_go() {
-    let single = Single::start().expect("a host");
+fn status_answers_while_containers_come_and_go(single: &Single) {
     let repeat = |arguments: &[&str], times| {
         for _ in 0..times {
             single.a.overlay(arguments).expect("an answer");
@@ -83,9 +82,14 @@ fn problems(checks: &Value) -> Vec<(String, String)> {
 }
 
 #[test]
-fn the_doctor_finds_nothing_wrong_with_a_healthy_host() {
+fn a_healthy_host_is_diagnosed_counted_and_explained() {
     let pair = Pair::start().expect("a pair");
+    the_doctor_finds_nothing_wrong_with_a_healthy_host(&pair);
+    stats_count_walks_and_drops(&pair);
+    explain_follows_a_packet_to_its_end(&pair);
+}
 
+fn the_doctor_finds_nothing_wrong_with_a_healthy_host(pair: &Pair) {
     let (code, checks) = answer(&pair.a, &["doctor"]);
 
     let mut problems = problems(&checks);
@@ -167,26 +171,17 @@ fn ip(host: &Host, line: &str) -> Result<()> {
     host.namespace().ip(&[line]).map(drop)
 }
 
-#[test]
-fn stats_count_walks_and_drops() {
-    let pair = Pair::start().expect("a pair");
-
+fn stats_count_walks_and_drops(pair: &Pair) {
     let [a, b] = Counters::during([&pair.a, &pair.b], || {
         pair.check_reach()?;
         ping(pair.one.namespace(), BLUE_NOBODY.into(), 1).map(drop)
     })
     .expect("counters");
 
-    assert_eq!(
-        (a.walk("encapsulated"), a.walk("decapsulated")),
-        (6, 6),
-        "{a:?}"
-    );
-    assert_eq!(
-        (b.walk("encapsulated"), b.walk("decapsulated")),
-        (6, 6),
-        "{b:?}"
-    );
+    for host in [&a, &b] {
+        let walks = ["encapsulated", "decapsulated"].map(|walk| host.walk(walk));
+        assert_eq!(walks, [6, 6], "{host:?}");
+    }
     assert!(a.drop("no-neighbour") > 0, "{a:?}");
     let text = pair.a.overlay(&["stats"]).expect("text");
     assert!(
@@ -280,9 +275,7 @@ fn stops_at(step: &str) -> (bool, String) {
     (false, step.to_owned())
 }
 
-#[test]
-fn explain_follows_a_packet_to_its_end() {
-    let pair = Pair::start().expect("a pair");
+fn explain_follows_a_packet_to_its_end(pair: &Pair) {
     let two = pair.two.v4().to_string();
     let nobody = BLUE_NOBODY.to_string();
 
@@ -295,15 +288,12 @@ fn explain_follows_a_packet_to_its_end() {
     assert_eq!(explain(&pair.a, "one", "10.1.0.1"), stops_at("route"));
     assert_eq!(explain(&pair.a, "one", "10.1.0.33"), stops_at("route"));
     assert_eq!(explain(&pair.a, &nobody, "one"), stops_at("sender"));
-    let mut question = pair.a.cli(&["explain", "one", &nobody]);
-    let explained = process::capture(&mut question).expect("it runs");
-    assert!(explained.stdout.contains("no-route"), "{explained:?}");
-    assert!(
-        explained
-            .stdout
-            .ends_with("the packet would not be delivered\n"),
-        "{explained:?}"
-    );
+    let text = pair
+        .a
+        .output(&["explain", "one", &nobody])
+        .expect("it runs");
+    let is_refused = text.ends_with("the packet would not be delivered\n");
+    assert!(is_refused && text.contains("no-route"), "{text}");
 }
 
 #[test]

@@ -2,14 +2,23 @@
 
 use std::os::unix::fs::MetadataExt as _;
 
-use overlay_tests::{Container, Single, cluster::BLUE, link, process};
+use overlay_tests::{Container, Single, cluster::BLUE, link, process, words};
 
 use super::{answer, names};
 
 #[test]
-fn endpoints_are_shown_as_table_json_and_template() {
+fn endpoints_and_networks_are_listed_and_changed() {
     let single = Single::start().expect("a host");
+    endpoints_are_shown_as_table_json_and_template(&single);
+    the_api_lists_the_endpoints_of_one_namespace(&single);
+    networks_are_shown_with_containers_and_peers(&single);
+    completions_are_scripts_of_their_shells(&single);
+    a_container_is_connected_to_and_disconnected_from_one_more_network(&single);
+    a_container_is_attached_to_and_detached_from_each_network_by_itself(&single);
+    an_endpoint_whose_interface_is_switched_off_is_down(&single);
+}
 
+fn endpoints_are_shown_as_table_json_and_template(single: &Single) {
     let table = single.a.overlay(&["endpoint", "ls"]).expect("a table");
     let (_, list) = answer(&single.a, &["endpoint", "ls"]);
     let (_, inspected) = answer(&single.a, &["endpoint", "inspect", "one"]);
@@ -23,38 +32,20 @@ fn endpoints_are_shown_as_table_json_and_template() {
         .overlay(&["endpoint", "ls", "--quiet"])
         .expect("an identifier");
 
-    let mut lines = table.lines();
-    let header = lines.next().expect("a header");
-    let titles: Vec<&str> = header
-        .split("  ")
-        .map(str::trim)
-        .filter(|cell| !cell.is_empty())
-        .collect();
+    let [header, row] = table
+        .lines()
+        .map(words)
+        .collect::<Vec<_>>()
+        .try_into()
+        .expect("one row");
     assert_eq!(
-        titles,
-        [
-            "ENDPOINT ID",
-            "NAME",
-            "NETWORK",
-            "IPV4",
-            "IPV6",
-            "MAC ADDRESS",
-            "INTERFACE",
-            "STATE"
-        ]
+        header.join(" "),
+        "ENDPOINT ID NAME NETWORK IPV4 IPV6 MAC ADDRESS INTERFACE STATE"
     );
-    let cells: Vec<&str> = lines.next().expect("a row").split_whitespace().collect();
-    let rest = [
-        "one",
-        BLUE,
-        "10.1.0.2/23",
-        "fd00:1::2/64",
-        "02:42:0a:01:00:02",
-        "eth0",
-        "up",
-    ];
-    assert_eq!(cells[1..], rest);
-    assert_eq!(lines.next(), None);
+    assert_eq!(
+        row[1..].join(" "),
+        "one blue 10.1.0.2/23 fd00:1::2/64 02:42:0a:01:00:02 eth0 up"
+    );
     assert_eq!(list, inspected);
     let one = &list[0];
     assert_eq!(one["name"], "one");
@@ -66,17 +57,15 @@ fn endpoints_are_shown_as_table_json_and_template() {
     assert!(
         one["id"]
             .as_str()
-            .is_some_and(|id| id.len() == 64 && id.starts_with(cells[0]))
+            .is_some_and(|id| id.len() == 64 && id.starts_with(row[0]))
     );
     assert_eq!(line, "one=10.1.0.2/23\n");
-    assert_eq!(quiet.trim(), cells[0]);
-    let (_, by_id) = answer(&single.a, &["endpoint", "inspect", cells[0]]);
+    assert_eq!(quiet.trim(), row[0]);
+    let (_, by_id) = answer(&single.a, &["endpoint", "inspect", row[0]]);
     assert_eq!(by_id, inspected);
 }
 
-#[test]
-fn an_endpoint_whose_interface_is_switched_off_is_down() {
-    let single = Single::start().expect("a host");
+fn an_endpoint_whose_interface_is_switched_off_is_down(single: &Single) {
     single
         .one
         .namespace()
@@ -88,9 +77,7 @@ fn an_endpoint_whose_interface_is_switched_off_is_down() {
     assert_eq!(list[0]["state"], "down");
 }
 
-#[test]
-fn the_api_lists_the_endpoints_of_one_namespace() {
-    let single = Single::start().expect("a host");
+fn the_api_lists_the_endpoints_of_one_namespace(single: &Single) {
     let api = single.a.api();
     let all = api.get("/endpoints").expect("a list");
     let file = single
@@ -113,33 +100,20 @@ fn the_api_lists_the_endpoints_of_one_namespace() {
     );
 }
 
-#[test]
-fn networks_are_shown_with_containers_and_peers() {
-    let single = Single::start().expect("a host");
-
+fn networks_are_shown_with_containers_and_peers(single: &Single) {
     let table = single.a.overlay(&["network", "ls"]).expect("a table");
     let (_, blue) = answer(&single.a, &["network", "inspect", BLUE]);
 
-    let rows: Vec<Vec<&str>> = table
-        .lines()
-        .map(|line| line.split_whitespace().collect())
-        .collect();
-    let headers = [
-        "NETWORK", "ID", "NAME", "DRIVER", "SCOPE", "VNI", "SUBNETS", "MTU",
-    ];
-    assert_eq!(rows[0], headers);
-    let both = "10.1.0.0/23,fd00:1::/64";
-    assert_eq!(rows[1][..6], ["-", BLUE, "overlay", "local", "4096", both]);
-    let red = [
-        "-",
-        "red",
-        "overlay",
-        "local",
-        "4097",
-        "10.2.0.0/24",
-        "1450",
-    ];
-    assert_eq!(rows[2], red);
+    let rows: Vec<Vec<&str>> = table.lines().map(words).collect();
+    assert_eq!(
+        rows[0],
+        words("NETWORK ID NAME DRIVER SCOPE VNI SUBNETS MTU")
+    );
+    assert_eq!(
+        rows[1][..6],
+        words("- blue overlay local 4096 10.1.0.0/23,fd00:1::/64")
+    );
+    assert_eq!(rows[2], words("- red overlay local 4097 10.2.0.0/24 1450"));
     assert_eq!(blue[0]["gateways"][0], "10.1.0.1");
     assert_eq!(blue[0]["mtu"], 1450);
     assert_eq!(blue[0]["containers"][0]["name"], "one");
@@ -148,10 +122,7 @@ fn networks_are_shown_with_containers_and_peers() {
     assert_eq!(blue[0]["peers"][0]["blocks"][0], "10.1.0.64/26");
 }
 
-#[test]
-fn a_container_is_connected_to_and_disconnected_from_one_more_network() {
-    let single = Single::start().expect("a host");
-
+fn a_container_is_connected_to_and_disconnected_from_one_more_network(single: &Single) {
     let (_, made) = answer(&single.a, &["network", "connect", "red", "one"]);
     let silent = single.a.overlay(&["network", "disconnect", "red", "one"]);
     let (_, left) = answer(&single.a, &["endpoint", "inspect", "one"]);
@@ -171,9 +142,7 @@ fn a_container_is_connected_to_and_disconnected_from_one_more_network() {
     );
 }
 
-#[test]
-fn a_container_is_attached_to_and_detached_from_each_network_by_itself() {
-    let single = Single::start().expect("a host");
+fn a_container_is_attached_to_and_detached_from_each_network_by_itself(single: &Single) {
     let both = Container::new(single.session(), "both").expect("a namespace");
     let blue = both
         .attach(&single.a, BLUE, &["--ip", "10.1.0.9", "--ip6", "fd00:1::9"])
@@ -208,9 +177,7 @@ fn a_container_is_attached_to_and_detached_from_each_network_by_itself() {
     assert_eq!(link::list(both.namespace()).expect("links").len(), 1);
 }
 
-#[test]
-fn completions_are_scripts_of_their_shells() {
-    let single = Single::start().expect("a host");
+fn completions_are_scripts_of_their_shells(single: &Single) {
     for shell in ["bash", "zsh", "fish"] {
         let script = single.a.overlay(&["completions", shell]).expect("a script");
         assert!(

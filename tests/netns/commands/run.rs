@@ -27,8 +27,15 @@ fn wait_for(ready: impl FnMut() -> bool) {
 }
 
 #[test]
-fn run_ends_as_its_command_does() {
+fn a_command_ends_with_run_and_run_with_its_command() {
     let single = Single::start().expect("a host");
+    run_ends_as_its_command_does(&single);
+    a_signal_is_passed_on_to_the_command(&single);
+    a_killed_run_takes_its_command_and_its_name_along(&single);
+    in_a_terminal_the_command_gets_each_interrupt_once(&single);
+}
+
+fn run_ends_as_its_command_does(single: &Single) {
     let before = Traces::of(&single.a).expect("traces");
     for (command, code) in [
         (&["sh", "-c", "exit 0"][..], 0),
@@ -84,8 +91,14 @@ fn the_command_has_an_interface_in_each_of_its_networks() {
 }
 
 #[test]
-fn the_commands_hosts_and_resolv_conf_are_its_own() {
+fn a_command_has_its_own_files_and_mounts() {
     let single = Single::start().expect("a host");
+    the_commands_hosts_and_resolv_conf_are_its_own(&single);
+    the_command_sees_its_own_interfaces_in_sys_and_later_mounts_of_the_host(&single);
+    a_command_keeps_its_files_whatever_happens_to_those_of_the_host(&single);
+}
+
+fn the_commands_hosts_and_resolv_conf_are_its_own(single: &Single) {
     let state = || {
         let text = |file: &str| fs::read_to_string(file).expect("a file");
         let mounts = text("/proc/self/mountinfo");
@@ -120,9 +133,7 @@ fn start(host: &Host, log: &Path, then: &str) -> (Daemon, u32) {
     (daemon, pid.expect("a number"))
 }
 
-#[test]
-fn a_signal_is_passed_on_to_the_command() {
-    let single = Single::start().expect("a host");
+fn a_signal_is_passed_on_to_the_command(single: &Single) {
     let log = single.session().directory().join("run.log");
     let trap = "trap 'exit 5' TERM; while :; do sleep 0.05; done";
     let (mut run, _) = start(&single.a, &log, trap);
@@ -133,10 +144,8 @@ fn a_signal_is_passed_on_to_the_command() {
     assert_eq!(names(&single.a), ["one"]);
 }
 
-#[test]
-fn a_killed_run_takes_its_command_and_its_name_along() {
-    let single = Single::start().expect("a host");
-    let log = single.session().directory().join("run.log");
+fn a_killed_run_takes_its_command_and_its_name_along(single: &Single) {
+    let log = single.session().directory().join("killed.log");
     // The command has started another one in a session of its own.
     let (mut run, command) = start(&single.a, &log, "setsid sleep 1000 & sleep 1000");
 
@@ -149,9 +158,7 @@ fn a_killed_run_takes_its_command_and_its_name_along() {
 }
 
 /// As `NetworkManager`, `sed -i` and careless hands do.
-#[test]
-fn a_command_keeps_its_files_whatever_happens_to_those_of_the_host() {
-    let single = Single::start().expect("a host");
+fn a_command_keeps_its_files_whatever_happens_to_those_of_the_host(single: &Single) {
     let directory = single.session().directory();
     let etc = directory.join("etc");
     process::run(Command::new("cp").args(["-a", "/etc"]).arg(&etc)).expect("a copy");
@@ -189,9 +196,7 @@ fn a_command_keeps_its_files_whatever_happens_to_those_of_the_host() {
     assert!(!path("lost").exists());
 }
 
-#[test]
-fn the_command_sees_its_own_interfaces_in_sys_and_later_mounts_of_the_host() {
-    let single = Single::start().expect("a host");
+fn the_command_sees_its_own_interfaces_in_sys_and_later_mounts_of_the_host(single: &Single) {
     let directory = single.session().directory().join("shared");
     fs::create_dir(&directory).expect("a directory");
     let line = "echo $(ls /sys/class/net) $(cat /sys/class/net/eth0/mtu); touch ready; \
@@ -211,9 +216,7 @@ fn the_command_sees_its_own_interfaces_in_sys_and_later_mounts_of_the_host() {
 }
 
 /// The terminal sends the signal of Ctrl+C to the command, too; `kill` does not.
-#[test]
-fn in_a_terminal_the_command_gets_each_interrupt_once() {
-    let single = Single::start().expect("a host");
+fn in_a_terminal_the_command_gets_each_interrupt_once(single: &Single) {
     let directory = single.session().directory();
     let [said, pid] = ["said", "pid"].map(|name| directory.join(name));
     let line = format!(

@@ -48,21 +48,6 @@ fn a_user_without_root_gets_an_error() {
 }
 
 #[test]
-fn a_node_of_a_configuration_file_joins_no_swarm() {
-    let mut idle = Idle::new();
-    idle.host.start_agent().expect("started");
-
-    for request in [
-        &["swarm", "init"][..],
-        &["node", "ls"],
-        &["network", "create", "red"],
-    ] {
-        let mut command = idle.host.cli(request);
-        expect_refusal(&idle.host, &mut command, FAILURE, &["configuration file"]);
-    }
-}
-
-#[test]
 fn an_attachment_that_cannot_be_made_leaves_nothing() {
     let pair = Pair::start().expect("a pair");
     let fresh = Container::new(pair.session(), "fresh").expect("a namespace");
@@ -72,56 +57,25 @@ fn an_attachment_that_cannot_be_made_leaves_nothing() {
     let file = inside(&pair.a.config_file());
     let taken = pair.one.v4().to_string();
     let nobody = cluster::BLUE_NOBODY.to_string();
-    let attach = |netns: &str, network: &str, name: &str, options: &[&str], parts: &[&str]| {
-        let arguments = [
-            "attach",
-            "--netns",
-            netns,
-            "--network",
-            network,
-            "--name",
-            name,
-        ];
-        let mut command = pair.a.cli(&arguments);
-        expect_refusal(&pair.a, command.args(options), FAILURE, parts);
+    let attach = |line: &str, parts: &[&str]| {
+        let mut command = pair.a.cli(&["attach", "--netns"]);
+        expect_refusal(&pair.a, command.args(words(line)), FAILURE, parts);
     };
-    let nowhere = "/run/netns/nowhere";
-    attach(
-        nowhere,
-        BLUE,
-        "x",
-        &[],
-        &[nowhere, "specify a path such as"],
-    );
-    attach(&file, BLUE, "x", &[], &[&file, "namespace"]);
-    attach(
-        &own,
-        BLUE,
-        "x",
-        &[],
-        &[&own, "the agent's own", "of a container"],
-    );
-    attach(
-        &fresh,
-        "green",
-        "x",
-        &[],
-        &["network green not found", "available networks: blue, red"],
-    );
-    attach(
-        &fresh,
-        BLUE,
-        "one",
-        &[],
-        &["endpoint one already exists", "another name"],
-    );
-    attach(
-        &one,
-        BLUE,
-        "x",
-        &[],
-        &[&one, "already attached", "as endpoint one", "detach"],
-    );
+    for (netns, parts) in [
+        ("/run/netns/nowhere", &["specify a path such as"][..]),
+        (&file, &["namespace"]),
+        (&own, &["the agent's own", "of a container"]),
+        (&one, &["already attached", "as endpoint one", "detach"]),
+    ] {
+        attach(
+            &format!("{netns} --network blue --name x"),
+            &[&[netns], parts].concat(),
+        );
+    }
+    let parts = ["network green not found", "available networks: blue, red"];
+    attach(&format!("{fresh} --network green --name x"), &parts);
+    let parts = ["endpoint one already exists", "another name"];
+    attach(&format!("{fresh} --network blue --name one"), &parts);
     for (address, parts) in [
         (
             taken.as_str(),
@@ -143,13 +97,8 @@ fn an_attachment_that_cannot_be_made_leaves_nothing() {
             &["not in any node's address block", "this node's blocks"],
         ),
     ] {
-        attach(
-            &fresh,
-            BLUE,
-            "x",
-            &["--ip", address],
-            &[&[address], parts].concat(),
-        );
+        let line = format!("{fresh} --network blue --name x --ip {address}");
+        attach(&line, &[&[address], parts].concat());
     }
     pair.check_reach().expect("it reaches");
 }
@@ -157,34 +106,36 @@ fn an_attachment_that_cannot_be_made_leaves_nothing() {
 #[test]
 fn what_is_not_there_is_named() {
     let single = Single::start().expect("a host");
-    for (arguments, parts) in [
+    for (line, parts) in [
         (
-            &["detach", "nobody"][..],
+            "detach nobody",
             &["endpoint nobody not found", "endpoint ls"][..],
         ),
+        ("detach one --network red", &["one", "network red"]),
         (
-            &["detach", "one", "--network", "red"],
-            &["one", "network red"],
-        ),
-        (
-            &["endpoint", "inspect", "nobody"],
+            "endpoint inspect nobody",
             &["endpoint nobody not found", "endpoint ls"],
         ),
-        (&["network", "inspect", "green"], &["green", "network ls"]),
+        ("network inspect green", &["green", "network ls"]),
         (
-            &["explain", "nobody", "one"],
+            "explain nobody one",
             &["nobody not found", "specify an IP address"],
         ),
         (
-            &["explain", "10.1.0.64", "10.1.0.65"],
+            "explain 10.1.0.64 10.1.0.65",
             &["neither", "run this command on the node"],
         ),
         (
-            &["run", "--network", "green", "--", "true"],
+            "run --network green -- true",
             &["network green not found", "available networks: blue, red"],
         ),
+        // A node of a static cluster has no managers.
+        ("swarm init", &["configuration file"]),
+        ("node ls", &["configuration file"]),
+        ("network create red", &["configuration file"]),
     ] {
-        let mut command = single.a.cli(arguments);
+        let arguments = words(line);
+        let mut command = single.a.cli(&arguments);
         let finished = process::capture(&mut command).expect("it runs");
         if arguments[1] == "inspect" {
             // The objects that were found are printed nevertheless.
@@ -218,53 +169,28 @@ fn a_missing_agent_is_reported_with_its_run_directory() {
 #[test]
 fn wrong_usage_has_a_status_of_its_own() {
     let idle = Idle::new();
-    for (arguments, part) in [
-        (&["attach", "--network", BLUE, "--name", "x"][..], "--netns"),
-        (&["run", "--network", BLUE], "COMMAND"),
-        (&["run", "--", "true"], "--network"),
+    for (line, part) in [
+        ("attach --network blue --name x", "--netns"),
+        ("run --network blue", "COMMAND"),
+        ("run -- true", "--network"),
+        ("run --network blue --ip ten -- true", "ten"),
         (
-            &["run", "--network", BLUE, "--ip", "ten", "--", "true"],
-            "ten",
-        ),
-        (
-            &[
-                "run",
-                "--network",
-                BLUE,
-                "--ip",
-                "10.1.0.5",
-                "--ip",
-                "10.1.0.6",
-                "--",
-                "true",
-            ],
+            "run --network blue --ip 10.1.0.5 --ip 10.1.0.6 -- true",
             "in the same address family",
         ),
         (
-            &[
-                "run",
-                "--network",
-                BLUE,
-                "--mac",
-                "03:00:00:00:00:01",
-                "--",
-                "true",
-            ],
+            "run --network blue --mac 03:00:00:00:00:01 -- true",
             "03:00",
         ),
         (
-            &words("run --network blue --network blue -- true"),
+            "run --network blue --network blue -- true",
             "specified more than once",
         ),
-        (
-            &["run", "--network", BLUE, "--name", "a/b", "--", "true"],
-            "`a/b`",
-        ),
-        (&["frobnicate"], "frobnicate"),
-        (&["--format", "{{.Name", "status"], "{{.Name"),
+        ("run --network blue --name a/b -- true", "`a/b`"),
+        ("frobnicate", "frobnicate"),
+        ("--format {{.Name status", "{{.Name"),
     ] {
-        let mut command = idle.host.cli(arguments);
-        expect_refusal(&idle.host, &mut command, USAGE, &[part]);
+        expect_refusal(&idle.host, &mut idle.host.cli(&words(line)), USAGE, &[part]);
     }
     let mut command = idle.host.namespace().command(&idle.host.binaries().agent);
     command.args(["--log", "a=b=c"]);

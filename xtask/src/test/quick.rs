@@ -47,7 +47,7 @@ pub(super) const FEATURES: &[&str] = &[
     "systemd_hears",
     "the_example_of_a_static_cluster",
     "the_command_has_an_address_and_reaches",
-    "explain_follows_a_packet",
+    "a_healthy_host_is_diagnosed",
     "the_doctor_finds_a_fault",
     "looking::",
     "metrics_count_what_passes",

@@ -8,7 +8,7 @@ use crate::advice::{check_log, restart_agent};
 
 pub fn not_in_swarm() -> ApiError {
     ApiError::conflict("This node is not part of a swarm")
-        .with_help("run `overlay swarm init` to create one, or `overlay swarm join` to join one")
+        .with_help("run `overlay status` to see how this node can join one")
 }
 
 /// The node is a swarm member but has not been able to resume since the agent started.
@@ -43,7 +43,8 @@ pub fn not_a_manager() -> ApiError {
     let error = "This node is not a swarm manager. Worker nodes can't be used to view or modify \
                  cluster state";
     ApiError::forbidden(error).with_help(
-        "run this command on a manager, or run `overlay node promote` on a manager to promote this node",
+        "run this command on a manager, or promote this node there with `overlay node promote` (under Docker Swarm, \
+         `docker node promote`)",
     )
 }
 

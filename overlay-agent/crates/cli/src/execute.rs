@@ -1,6 +1,6 @@
 //! Runs a parsed command line and prints its result.
 
-use std::process::ExitCode;
+use std::{io::IsTerminal as _, process::ExitCode};
 
 use anyhow::Context as _;
 use futures_util::FutureExt as _;
@@ -13,6 +13,7 @@ use super::{
     failure::warn,
     stdout::print,
 };
+use crate::answer::Stdout;
 
 /// Uses a single-threaded runtime, because namespaces belong to threads.
 pub(super) fn execute(arguments: Arguments) -> anyhow::Result<ExitCode> {
@@ -21,7 +22,12 @@ pub(super) fn execute(arguments: Arguments) -> anyhow::Result<ExitCode> {
         .build()
         .context("could not start the async runtime")?;
     let client = Client::new(&absolute(&arguments.run_dir, "--run-dir")?);
-    let answer = answer(&client, arguments.verb, arguments.format.as_deref());
+    let stdout = if std::io::stdout().is_terminal() {
+        Stdout::Terminal
+    } else {
+        Stdout::Pipe
+    };
+    let answer = answer(&client, arguments.verb, arguments.format.as_deref(), stdout);
     let answer = runtime.block_on(answer.boxed_local())?;
     print(&answer.text)?;
     for warning in &answer.warnings {

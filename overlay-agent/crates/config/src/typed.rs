@@ -139,7 +139,7 @@ pub(super) struct Timeouts {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, default)]
 pub(super) struct Cluster {
     pub(super) mode: Mode,
     pub(super) nodes: Option<Vec<Node>>,

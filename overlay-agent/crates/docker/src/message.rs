@@ -16,6 +16,7 @@ use serde_json::Value;
 const INTERNAL: &str = "com.docker.network.internal";
 const GENERIC: &str = "com.docker.network.generic";
 const PORTS: &str = "com.docker.network.portmap";
+const INTERFACE_NAME: &str = "com.docker.network.endpoint.ifname";
 const ADDRESS_TYPE: &str = "RequestAddressType";
 const GATEWAY: &str = "com.docker.network.gateway";
 
@@ -181,6 +182,15 @@ pub struct CreateEndpoint {
     pub id: String,
     #[serde(deserialize_with = "nullable")]
     pub interface: Interface,
+    #[serde(deserialize_with = "nullable")]
+    options: BTreeMap<String, Value>,
+}
+
+impl CreateEndpoint {
+    /// The name that the user chose for the interface, as with Compose's `interface_name`.
+    pub fn interface_name(&self) -> Option<String> {
+        Some(read::<String>(&self.options, INTERFACE_NAME)).filter(|name| !name.is_empty())
+    }
 }
 
 /// The addresses of an endpoint. In an answer, only those that Docker did not know.
@@ -244,6 +254,9 @@ pub struct InterfaceName {
     pub src_name: String,
     /// The beginning of its name in the container; Docker adds a number.
     pub dst_prefix: String,
+    /// Its whole name in the container. Older versions of Docker ignore it, and use the prefix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dst_name: Option<String>,
 }
 
 /// Names an endpoint.
@@ -498,11 +511,25 @@ mod tests {
     }
 
     #[test]
+    fn an_endpoint_may_name_its_interface() {
+        for (options, name) in [
+            (json!({INTERFACE_NAME: "lan0", PORTS: []}), Some("lan0")),
+            (json!({INTERFACE_NAME: ""}), None),
+            (Value::Null, None),
+        ] {
+            let call: CreateEndpoint = from_value(json!({"Options": options})).unwrap();
+
+            assert_eq!(call.interface_name().as_deref(), name);
+        }
+    }
+
+    #[test]
     fn answers_have_dockers_keys() {
         let joined = Joined {
             interface_name: InterfaceName {
                 src_name: String::new(),
                 dst_prefix: "eth".to_owned(),
+                dst_name: Some("lan0".to_owned()),
             },
             gateway: Some([10, 0, 1, 1].into()),
             ..Joined::default()
@@ -516,8 +543,8 @@ mod tests {
 
         assert_eq!(
             to_value(joined).unwrap(),
-            json!({"InterfaceName": {"SrcName": "", "DstPrefix": "eth"}, "Gateway": "10.0.1.1",
-                "DisableGatewayService": false})
+            json!({"InterfaceName": {"SrcName": "", "DstPrefix": "eth", "DstName": "lan0"},
+                "Gateway": "10.0.1.1", "DisableGatewayService": false})
         );
         assert_eq!(
             to_value(created).unwrap(),

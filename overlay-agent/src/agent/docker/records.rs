@@ -65,6 +65,9 @@ pub(crate) struct EndpointRecord {
     pub(crate) fixed: Vec<IpAddr>,
     /// Only if the user specified one.
     pub(crate) mac: Option<MacAddress>,
+    /// The name of its interface in the container, if the user specified one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) interface_name: Option<String>,
     /// Whether `overlay detach` has removed it, so that its container does not get it back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_detached: bool,
@@ -262,6 +265,7 @@ mod tests {
 
     fn endpoint() -> EndpointRecord {
         EndpointRecord {
+            interface_name: None,
             is_detached: false,
             network: "blue".to_owned(),
             addresses: vec![[10, 0, 1, 5].into()],

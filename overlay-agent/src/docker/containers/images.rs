@@ -77,16 +77,26 @@ pub(super) async fn save(records: &Records, engine: &Engine, container: &ListedC
     }
 }
 
-/// Keeps the labels of exactly those images that containers have.
-pub(super) async fn compare(records: &Records, engine: &Engine) -> Result<(), EngineError> {
-    let mut used = BTreeSet::new();
-    for container in engine.containers().await? {
-        if need_image(&container.labels) && used.insert(digest(&container.image).to_owned()) {
-            save(records, engine, &container).await;
+/// The same for many, with one attempt for each image.
+pub(super) async fn save_all(records: &Records, engine: &Engine, containers: &[ListedContainer]) {
+    let mut tried = BTreeSet::new();
+    for container in containers {
+        if need_image(&container.labels) && tried.insert(&container.image) {
+            save(records, engine, container).await;
         }
     }
-    for unused in records.images.all().keys().filter(|it| !used.contains(*it)) {
+}
+
+/// Keeps only the labels of those images that these containers have.
+pub(super) fn forget_unused(records: &Records, containers: &[ListedContainer]) {
+    let labelled = containers.iter().filter(|it| need_image(&it.labels));
+    let used: BTreeSet<&str> = labelled.map(|it| digest(&it.image)).collect();
+    for unused in records
+        .images
+        .all()
+        .keys()
+        .filter(|it| !used.contains(it.as_str()))
+    {
         drop(records.images.take(unused));
     }
-    Ok(())
 }

@@ -115,6 +115,7 @@ fn record(driver: &DockerDriver, endpoint: &ContainerEndpoint) -> Result<Endpoin
         addresses,
         fixed: Vec::new(),
         mac: endpoint.mac.filter(|mac| Some(*mac) != derived),
+        interface_name: None,
         is_detached: false,
     };
     let kept = driver.records.endpoints.put(&endpoint.id, record.clone());

@@ -9,6 +9,7 @@ pub(super) mod networks;
 pub(super) mod policies;
 mod signals;
 pub(super) mod starting;
+mod traefik;
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +19,9 @@ use std::{
 };
 
 use overlay_api::{ApiError, ErrorKind};
-use overlay_docker::engine::{Container, Engine, EngineError, EngineEvent, ListedContainer};
+use overlay_docker::engine::{
+    Container, Engine, EngineError, EngineEvent, ListedContainer, Listing,
+};
 use overlay_model::{
     Attachment, ClusterView, SHORT_ID, ServiceId, chain,
     policy::{EndpointPolicy, Origin},
@@ -51,6 +54,13 @@ const KILL_TIME: Duration = Duration::from_secs(2);
 /// The label that Docker's swarm gives the tasks of a service: its identifier.
 const SWARM_SERVICE: &str = "com.docker.swarm.service.id";
 
+/// The containers that Docker lists.
+struct Lists {
+    running: Listing<ListedContainer>,
+    /// Also those that do not run, if some were removed since the last such list.
+    all: Option<Vec<ListedContainer>>,
+}
+
 pub(super) struct Containers<'a> {
     driver: &'a Arc<DockerDriver>,
     engine: &'a Engine,
@@ -62,6 +72,11 @@ pub(super) struct Containers<'a> {
     stopping: BTreeMap<String, Instant>,
     /// Whether containers were removed since their images were last compared.
     has_removed: bool,
+    /// The list of containers that Docker was asked for. Events do not wait for it: on a busy host it can take half a minute,
+    /// in which a new task becomes healthy and Docker ends its predecessor.
+    listing: JoinSet<Result<Lists, EngineError>>,
+    /// Whether containers were created since then. The list may lack them.
+    has_created: bool,
     /// The data plane that knows their health.
     plane: Weak<Plane>,
     /// What their own labels say about their policies, once that is known.
@@ -89,6 +104,8 @@ impl<'a> Containers<'a> {
             listed: BTreeMap::new(),
             stopping: BTreeMap::new(),
             has_removed: true,
+            listing: JoinSet::new(),
+            has_created: false,
             plane: Weak::new(),
             policies: BTreeMap::new(),
             draining: JoinSet::new(),
@@ -113,7 +130,17 @@ impl<'a> Containers<'a> {
             tokio::select! {
                 biased;
                 Some(event) = events.recv() => self.handle(event).await,
-                () = sleep_until(due) => due = Instant::now() + self.compare_all().await,
+                () = sleep_until(due), if self.listing.is_empty() => {
+                    due = Instant::now() + INTERVAL;
+                    self.list();
+                }
+                Some(Ok(lists)) = self.listing.join_next() => match lists {
+                    Ok(lists) => self.compare_all(lists).await,
+                    Err(error) => {
+                        self.report_unlisted(&error);
+                        due = Instant::now() + INSPECTION_TIMEOUT;
+                    }
+                },
                 () = sleep_until(end), if survivor.is_some() => self.resume(&survivor.unwrap_or_default()),
                 Some(ended) = self.inspections.join_next_with_id() => {
                     // Otherwise it was aborted.
@@ -133,28 +160,41 @@ impl<'a> Containers<'a> {
         }
     }
 
-    /// Inspects the containers that have changed or lack an endpoint. Returns how soon to compare again.
-    async fn compare_all(&mut self) -> Duration {
-        let listing = async {
-            let running = self.engine.running().await?;
-            if self.has_removed {
-                images::compare(&self.driver.records, self.engine).await?;
-                self.driver.labelled.list(self.engine).await?;
+    /// Asks Docker for its containers, without waiting for them.
+    fn list(&mut self) {
+        let (engine, wants_all) = (self.engine.clone(), std::mem::take(&mut self.has_removed));
+        self.has_created = false;
+        self.listing.spawn(async move {
+            let running = engine.running().await?;
+            let all = if wants_all {
+                Some(engine.containers().await?)
+            } else {
+                None
+            };
+            Ok(Lists { running, all })
+        });
+    }
+
+    fn report_unlisted(&mut self, error: &EngineError) {
+        self.has_removed = true;
+        let problem = Problem::failed(
+            "could not list Docker's containers",
+            ApiError::internal(error),
+        );
+        self.set_problems("", vec![problem]);
+    }
+
+    /// Inspects the containers that have changed or lack an endpoint.
+    async fn compare_all(&mut self, Lists { running, all }: Lists) {
+        if let Some(all) = all {
+            images::save_all(&self.driver.records, self.engine, &all).await;
+            if self.has_created {
+                self.has_removed = true;
+            } else {
+                images::forget_unused(&self.driver.records, &all);
+                self.driver.labelled.note_all(&all);
             }
-            Ok::<_, EngineError>(running)
-        };
-        let running = match listing.await {
-            Ok(running) => running,
-            Err(error) => {
-                let problem = Problem::failed(
-                    "could not list Docker's containers",
-                    ApiError::internal(&error),
-                );
-                self.set_problems("", vec![problem]);
-                return INSPECTION_TIMEOUT;
-            }
-        };
-        self.has_removed = false;
+        }
         self.set_problems("", super::unreadable("container", &running));
         if running.unreadable.is_empty() {
             interfaces::remove_others(self.driver, &running.objects).await;
@@ -178,7 +218,6 @@ impl<'a> Containers<'a> {
         for id in changed {
             self.refresh(&id).await;
         }
-        INTERVAL
     }
 
     fn lacks_endpoint(&self, container: &Container) -> bool {
@@ -192,6 +231,7 @@ impl<'a> Containers<'a> {
                 container,
                 attributes,
             } => {
+                self.has_created = true;
                 if images::need_image(&attributes)
                     && let Ok(Some(listed)) = self.engine.listed(&container).await
                 {
@@ -368,6 +408,7 @@ impl<'a> Containers<'a> {
             }
             let endpoints = self.attachments(&container);
             problems.extend(labels::apply(driver, engine, &container, is_due, &endpoints).await);
+            problems.extend(traefik::missing_port(&container));
         }
         if is_due {
             match policies::read(driver, engine, &container.labels, &container.image).await {

@@ -64,12 +64,17 @@ impl Labelled {
         }
     }
 
+    /// Takes all containers that Docker has, whether they run or not.
+    pub(super) fn note_all(&self, containers: &[ListedContainer]) {
+        self.mark(containers.iter().any(|it| policy::is_in_labels(&it.labels)));
+    }
+
     pub(super) fn forget(&self, id: &str) {
         self.running.lock().remove(id);
     }
 
     /// All that Docker has, whether they run or not.
-    pub(super) async fn list(&self, engine: &Engine) -> Result<Vec<ListedContainer>, EngineError> {
+    async fn list(&self, engine: &Engine) -> Result<Vec<ListedContainer>, EngineError> {
         let [from, to] = Direction::BOTH.map(|direction| engine.labelled(direction.label()));
         let (from, to) = tokio::try_join!(from, to)?;
         self.mark(from.len() + to.len() > 0);

@@ -500,10 +500,10 @@ fn a_manager_knows_of_copies_and_of_services_without_tasks() {
 #[test]
 fn the_node_has_not_joined_or_rejoined() {
     assert_eq!(
-        text(&[crate::doctor::no_swarm(false, false)]),
+        text(&[crate::doctor::no_swarm("join one")]),
         "\
 ! swarm: this node is not part of a swarm, so it forwards no traffic
-  → run `overlay swarm init` to create a swarm, or run `overlay swarm join-token worker` on a manager to get the command to join one
+  → join one
 "
     );
     let stuck = crate::doctor::resuming(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use overlay_api::{ApiError, ErrorKind, refusals, types::SwarmLeave};
+use overlay_api::{ApiError, ErrorKind, types::SwarmLeave};
 use overlay_model::Role;
 use tracing::info;
 
@@ -80,7 +80,7 @@ impl Lifecycle {
     /// Discards a membership that could not be resumed. Requires `--force`.
     fn discard_leftovers(&self, request: SwarmLeave) -> Result<Vec<String>, ApiError> {
         if !self.context.disk.has_node() {
-            return Err(refusals::not_in_swarm());
+            return Err(self.unavailable_error());
         }
         if !request.force {
             return Err(ApiError::conflict(self.unavailable_error().error)

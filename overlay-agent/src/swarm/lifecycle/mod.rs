@@ -34,7 +34,7 @@ use self::relocate::configured;
 use super::{
     Planes,
     addresses::NodeAddresses,
-    advice,
+    advice, how_to_join,
     member::{Access, Context, Member, MemberError, remove_plane},
 };
 use crate::{
@@ -134,7 +134,7 @@ impl Lifecycle {
             let resume_error = self.resume_error.borrow().clone();
             resume_error.map_or_else(refusals::not_resumed, |failed| failed.error)
         } else {
-            refusals::not_in_swarm()
+            refusals::not_in_swarm().with_help(how_to_join(&self.context.settings.docker))
         }
     }
 
@@ -221,7 +221,8 @@ impl Lifecycle {
             return Ok(());
         }
         let Some(prepared) = self.setup().resume().await? else {
-            info!("waiting for `overlay swarm init` or `overlay swarm join`");
+            let help = how_to_join(&self.context.settings.docker);
+            info!(help, "this node is not part of a swarm yet");
             return Ok(());
         };
         self.check_docker_node(&prepared.local)?;

@@ -88,6 +88,9 @@ pub struct Status {
     /// Whether resuming requires the unlock key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub locked: bool,
+    /// How this node can become part of a cluster, if it is in none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub how_to_join: Option<String>,
     /// Why the data directory is not writable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_fault: Option<String>,

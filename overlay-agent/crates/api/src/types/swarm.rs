@@ -69,7 +69,7 @@ pub struct SwarmInitialized {
     /// The key that unlocks managers, if autolock is on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unlock_key: Option<UnlockKey>,
-    /// Where earlier files were moved.
+    /// Where earlier files were moved, and what the new cluster means for Docker Swarm.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

@@ -63,12 +63,21 @@ struct List {
     no_trunc: bool,
 }
 
+/// Where standard output goes. Scripts read pipes, so only a terminal gets the short forms of `status` and `doctor`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Stdout {
+    Terminal,
+    Pipe,
+}
+
 /// Runs a subcommand; `format` is the value of `--format`.
 pub(super) async fn answer(
     client: &Client,
     verb: Verb,
     format: Option<&str>,
+    stdout: Stdout,
 ) -> anyhow::Result<Answer> {
+    let is_short = |all: bool| stdout == Stdout::Terminal && !all;
     // `graph` has its own formats.
     let (drawing, format) = if matches!(verb, Verb::Graph { .. }) {
         (format, None)
@@ -95,11 +104,23 @@ pub(super) async fn answer(
         Verb::Service(verb) => service::service(client, verb, &format, &inspecting).await?,
         Verb::Node(verb) => node::node(client, verb, &format, &inspecting).await?,
         Verb::Swarm(verb) => swarm::swarm(client, verb, &format).await?,
-        Verb::Status => {
+        Verb::Status { all } => {
             let status = client.send(GetStatus { verbose: true }).await?;
-            output::document(&status, &format, output::status)?.into()
+            let text = if is_short(all) {
+                output::short_status
+            } else {
+                output::status
+            };
+            output::document(&status, &format, text)?.into()
         }
-        Verb::Doctor { all_nodes } => doctor(client, all_nodes, &format).await?,
+        Verb::Doctor { all_nodes, all } => {
+            let text = if is_short(all) {
+                output::findings
+            } else {
+                output::checks
+            };
+            doctor(client, all_nodes, &format, text).await?
+        }
         Verb::Stats { all } => {
             let stats = client.send(GetStats {}).await?;
             output::document(&stats, &format, |stats| output::stats(stats, all))?.into()
@@ -201,7 +222,12 @@ fn filtered<R: output::Row + Filtered>(
 }
 
 /// An agent that is not running is reported as a failed check.
-async fn doctor(client: &Client, all_nodes: bool, format: &Format) -> anyhow::Result<Answer> {
+async fn doctor(
+    client: &Client,
+    all_nodes: bool,
+    format: &Format,
+    text: fn(&[Check]) -> String,
+) -> anyhow::Result<Answer> {
     let checks = match client.send(Diagnose { all_nodes }).await {
         Ok(checks) => checks,
         Err(error @ ClientError::NotRunning { .. }) => vec![Check {
@@ -214,7 +240,7 @@ async fn doctor(client: &Client, all_nodes: bool, format: &Format) -> anyhow::Re
         Err(error) => return Err(error.into()),
     };
     Ok(Answer {
-        text: output::list(&checks, format, output::checks)?,
+        text: output::list(&checks, format, text)?,
         code: code(
             checks
                 .iter()

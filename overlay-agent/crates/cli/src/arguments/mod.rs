@@ -104,12 +104,19 @@ pub(super) enum Verb {
     #[command(subcommand)]
     Swarm(SwarmCommand),
     /// Display the status of the cluster and this node
-    Status,
+    Status {
+        /// Also show counters and eBPF maps (default if the output is not a terminal)
+        #[arg(short, long)]
+        all: bool,
+    },
     /// Diagnose problems with this node and its cluster, and suggest fixes
     Doctor {
         /// Show the findings of every node (only on a manager)
         #[arg(long)]
         all_nodes: bool,
+        /// Also show the checks that passed (default if the output is not a terminal)
+        #[arg(short, long)]
+        all: bool,
     },
     /// Display packet, drop and DNS counters
     Stats {

@@ -55,9 +55,10 @@ fn summary(status: &Status) -> String {
              the agent's log\n"
                 .to_owned()
         }
-        (None, Mode::None) => {
-            "not part of a swarm: run `overlay swarm init` to create one, or `overlay swarm join` to join one\n".to_owned()
-        }
+        (None, Mode::None) => match &status.how_to_join {
+            Some(advice) => format!("not part of a swarm: {advice}\n"),
+            None => "not part of a swarm\n".to_owned(),
+        },
         (None, Mode::Static | Mode::Swarm) => line(&[
             count(status.peers + 1, "node"),
             count(status.networks, "network"),

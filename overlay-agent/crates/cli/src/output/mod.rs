@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 pub(super) use audit::audit;
 pub(super) use backup::{swarm_backed_up, swarm_restored};
-pub(super) use check::checks;
+pub(super) use check::{checks, findings};
 pub(super) use event::event;
 pub(super) use explanation::explanation;
 pub(super) use flow::suggestions;
@@ -34,7 +34,7 @@ use serde::Serialize;
 use serde_json::Value;
 pub(super) use service::services;
 pub(super) use stats::stats;
-pub(super) use status::status;
+pub(super) use status::{short_status, status};
 pub(super) use swarm::{
     gossip_keys, join_info, swarm_initialized, swarm_joined, swarm_relocated, unlock_key,
 };

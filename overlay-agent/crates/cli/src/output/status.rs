@@ -14,9 +14,7 @@ pub(crate) fn status(status: &Status) -> String {
     if status.mode != Mode::None {
         text.push_str(&data_plane(status));
     }
-    for MissingFeature { feature, costs } in &status.missing_features {
-        text.push_str(&fact("Missing", &format!("{feature}: {costs}")));
-    }
+    text.push_str(&missing(status));
     if let Some(status) = &status.cluster {
         text.push('\n');
         text.push_str(&cluster(status));
@@ -34,6 +32,32 @@ pub(crate) fn status(status: &Status) -> String {
         text.push_str(&table(["CONNECTIONS OF", "ENTRIES"], rows));
     }
     text
+}
+
+/// What fits a screen: the headline and the facts that an administrator looks for first.
+pub(crate) fn short_status(status: &Status) -> String {
+    let mut text = headline(status) + "\n" + &agent(status);
+    if status.mode != Mode::None {
+        let own = format!(
+            "{} in {}",
+            count(status.endpoints, "endpoint"),
+            count(status.networks, "network")
+        );
+        text.push_str(&fact("On this node", &own));
+        text.push_str(&names_and_encryption(status));
+    }
+    text.push_str(&missing(status));
+    if let Some(status) = &status.cluster {
+        text.push_str(&roles(status));
+    }
+    text + "\nRun `overlay status --all` for counters and eBPF maps.\n"
+}
+
+fn missing(status: &Status) -> String {
+    let line = |MissingFeature { feature, costs }: &MissingFeature| {
+        fact("Missing", &format!("{feature}: {costs}"))
+    };
+    status.missing_features.iter().map(line).collect()
 }
 
 fn agent(status: &Status) -> String {
@@ -78,7 +102,11 @@ fn data_plane(status: &Status) -> String {
         ("Programmed in", format!("{} ms", status.programmed_ms)),
         ("Audits", audits(status.audit)),
     ];
-    let mut text = super::facts(&facts);
+    super::facts(&facts) + &names_and_encryption(status)
+}
+
+fn names_and_encryption(status: &Status) -> String {
+    let mut text = String::new();
     if let Some(status) = &status.names {
         text.push_str(&names(status));
     }
@@ -135,22 +163,27 @@ fn cluster(status: &ClusterStatus) -> String {
         Some(heard) => format!("last manager contact {}", time::seconds(heard)),
         None => "no manager contact since the agent started".to_owned(),
     };
+    let mut text = fact("Swarm node", &status.node_id.to_string()) + &roles(status);
+    text.push_str(&fact(
+        "Raft log",
+        &format!("index {}; {heard}", status.index),
+    ));
+    text.push_str(&gossip(&status.gossip));
+    text
+}
+
+/// This node's role, and the managers.
+fn roles(status: &ClusterStatus) -> String {
     let role = format!(
         "{}, {}, {}",
         status.role,
         status.availability,
         node::state(status.state).to_lowercase()
     );
-    let mut text = fact("Swarm node", &status.node_id.to_string());
-    text.push_str(&fact("Role", &role));
+    let mut text = fact("Role", &role);
     for manager in &status.managers {
         text.push_str(&fact("Manager", &one_manager(manager)));
     }
-    text.push_str(&fact(
-        "Raft log",
-        &format!("index {}; {heard}", status.index),
-    ));
-    text.push_str(&gossip(&status.gossip));
     text
 }
 

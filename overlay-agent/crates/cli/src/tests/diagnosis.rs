@@ -10,7 +10,8 @@ use overlay_api::{
 };
 use serde_json::json;
 
-use super::{answer, ask, assert_printed, json, refused, replying, verb};
+use super::{answer, ask, assert_printed, json, on_terminal, refused, replying, verb};
+use crate::answer::Stdout;
 
 #[tokio::test]
 async fn doctor_marks_verdicts() {
@@ -47,6 +48,24 @@ async fn doctor_marks_verdicts() {
     let line = r"doctor --format {{.Name}}\t{{.Verdict}}";
     assert_printed(&ill, [(line, "kernel\tok\nnetkit\twarn\nport\tfail\n")]).await;
     assert_eq!(json(&ill, "doctor").await[2], port);
+
+    assert_eq!(
+        on_terminal(&ill, "doctor").await,
+        "\
+✗ port    4789 is taken
+          → stop what uses it
+! netkit  not in this kernel
+          → use Linux 6.7 or newer
+
+1 passed, 1 warning, 1 failed
+"
+    );
+    assert_eq!(on_terminal(&ill, "doctor --all").await, bad.text);
+    let perfect = replying::<Diagnose>(json!([kernel]));
+    assert_eq!(
+        on_terminal(&perfect, "doctor").await,
+        "1 passed, 0 warnings, 0 failed\n"
+    );
 }
 
 #[tokio::test]
@@ -67,7 +86,9 @@ async fn doctor_finds_a_missing_agent() {
     let directory = tempfile::tempdir().unwrap();
     let client = Client::new(directory.path());
 
-    let output = answer(&client, verb("overlay doctor"), None).await.unwrap();
+    let output = answer(&client, verb("overlay doctor"), None, Stdout::Pipe)
+        .await
+        .unwrap();
 
     assert_eq!(output.code, ExitCode::FAILURE);
     assert!(

@@ -25,6 +25,7 @@ use super::{
     arguments::{Arguments, Verb},
     failure::message,
 };
+use crate::answer::Stdout;
 
 /// Reads a line; `~` stands for a space inside a word.
 fn parse(line: &str) -> Result<Arguments, clap::Error> {
@@ -41,7 +42,7 @@ fn assert_wrong(line: &str, part: &str) {
     let error = match parse(line) {
         Ok(Arguments { verb, format, .. }) => {
             let client = Client::new(Path::new("/nowhere"));
-            let answered = answer(&client, verb, format.as_deref()).now_or_never();
+            let answered = answer(&client, verb, format.as_deref(), Stdout::Pipe).now_or_never();
             let error = answered.unwrap().unwrap_err();
             error.downcast::<clap::Error>().unwrap()
         }
@@ -60,7 +61,14 @@ fn replying<C: Call>(reply: Value) -> FakeAgent {
 /// Performs a line.
 async fn ask(agent: &FakeAgent, line: &str) -> anyhow::Result<Answer> {
     let Arguments { verb, format, .. } = parse(&format!("overlay {line}")).unwrap();
-    answer(&agent.client(), verb, format.as_deref()).await
+    answer(&agent.client(), verb, format.as_deref(), Stdout::Pipe).await
+}
+
+/// What a line prints on a terminal.
+async fn on_terminal(agent: &FakeAgent, line: &str) -> String {
+    let verb = verb(&format!("overlay {line}"));
+    let answered = answer(&agent.client(), verb, None, Stdout::Terminal).await;
+    answered.unwrap().text
 }
 
 /// What the agent refuses, as it is printed.

@@ -3,7 +3,7 @@
 use overlay_api::types::{Audit, GetStats, GetStatus};
 use serde_json::{Value, json};
 
-use super::{assert_printed, json, replying, text};
+use super::{assert_printed, json, on_terminal, replying, text};
 
 pub(crate) fn status() -> Value {
     json!({
@@ -72,6 +72,37 @@ ROUTE  1        65536     7.0 MiB
 }
 
 #[tokio::test]
+async fn status_fits_a_terminal() {
+    let mut status = status();
+    status["mode"] = json!("swarm");
+    status["cluster"] = cluster();
+    let agent = replying::<GetStatus>(status);
+
+    assert_eq!(
+        on_terminal(&agent, "status").await,
+        "\
+3 nodes, 1 down · 1 manager, leader a · 7 networks · 4 services, 1 degraded
+
+Node:           a (192.0.2.1)
+Mode:           swarm
+Version:        0.1.0 (map layout 1)
+Process:        4711, up 1h 2m 5s
+Kernel:         6.18.44, programs attached with tcx
+On this node:   1 endpoint in 1 network
+Missing:        netkit (Linux 6.7): round trips are a quarter longer
+Role:           manager, active, ready
+Manager:        a (192.0.2.1:2377), leader
+
+Run `overlay status --all` for counters and eBPF maps.
+"
+    );
+    assert_eq!(
+        on_terminal(&agent, "status --all").await,
+        text(&agent, "status").await
+    );
+}
+
+#[tokio::test]
 async fn status_tells_of_the_cluster() {
     let mut status = status();
     status["mode"] = json!("swarm");
@@ -106,9 +137,10 @@ MAP "
     status["cluster"] = Value::Null;
     status["address"] = json!("0.0.0.0");
     status["maps"] = json!([]);
+    status["how_to_join"] = json!("create a network");
     let alone = replying::<GetStatus>(status);
     let output = text(&alone, "status").await;
-    let first = "not part of a swarm: run `overlay swarm init` to create one, or `overlay swarm join` to join one\n\n";
+    let first = "not part of a swarm: create a network\n\n";
     assert!(output.starts_with(first), "{output}");
     assert!(output.contains("\nNode:           a\n"), "{output}");
     for absent in ["Endpoints:", "MAP"] {

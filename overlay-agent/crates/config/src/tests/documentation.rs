@@ -80,15 +80,35 @@ fn the_page_has_every_key_and_no_other() {
     assert_eq!(documented, keys());
 }
 
-#[test]
-fn the_packaged_file_shows_every_key_with_its_default() {
+/// The keys of the packaged file, without their `#`.
+fn uncommented() -> Vec<&'static str> {
     // Comments have one space after their #.
     let is_text = |line: &str| {
         line.strip_prefix(' ')
             .is_some_and(|rest| !rest.starts_with(' '))
     };
     let lines = PACKAGED.lines().filter_map(|line| line.strip_prefix('#'));
-    let lines: Vec<&str> = lines.filter(|line| !is_text(line)).collect();
+    lines.filter(|line| !is_text(line)).collect()
+}
+
+#[test]
+fn every_key_of_the_packaged_file_works_when_it_is_uncommented_alone() {
+    let mut with_parents = Vec::new();
+    for line in uncommented() {
+        let depth = (line.len() - line.trim_start().len()) / 2;
+        with_parents.truncate(depth);
+        with_parents.push(line);
+        let text = with_parents.join("\n");
+
+        let refusal = super::parse(&text).err();
+
+        assert_eq!(refusal.map(|it| super::message_of(&it)), None, "{text}");
+    }
+}
+
+#[test]
+fn the_packaged_file_shows_every_key_with_its_default() {
+    let lines = uncommented();
     let defaults: Vec<&str> = lines
         .iter()
         .copied()

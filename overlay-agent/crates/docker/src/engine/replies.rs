@@ -151,6 +151,7 @@ pub(super) fn container(found: ContainerReply) -> Container {
         is_running: found.state.running,
         stop_timeout: Duration::from_secs(u32::try_from(stop_timeout).unwrap_or(u32::MAX).into()),
         ports,
+        has_listed_ports: !found.network_settings.ports.is_empty(),
         namespace: found.network_settings.sandbox_key.into(),
         image: found.image,
         labels: found.config.labels,

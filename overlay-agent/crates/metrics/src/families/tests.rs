@@ -60,6 +60,7 @@ fn status() -> Status {
             ..EncryptionStatus::default()
         }),
         resuming: false,
+        how_to_join: None,
         locked: false,
         disk_fault: None,
         problems: Vec::new(),

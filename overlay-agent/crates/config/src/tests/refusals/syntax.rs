@@ -28,10 +28,7 @@ fn an_unknown_key() {
 
 #[test]
 fn a_missing_key() {
-    misread(
-        &with("  mode: static\n", ""),
-        &["cluster: missing field `mode`"],
-    );
+    misread(&with("  mode: static\n", ""), &["cluster.nodes", "static"]);
     misread(
         &with("      address: 192.0.2.2\n", ""),
         &["missing field `address`"],
