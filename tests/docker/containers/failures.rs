@@ -51,10 +51,15 @@ pub(crate) fn an_attached_container_gets_its_network_once_that_is_back(scene: &S
 pub(crate) fn a_new_container_does_not_wait_for_dockers_list_of_all(scene: &Scene) {
     const STALLING: &str = include_str!("stalling.py");
     scene.network("blue", "");
-    scene.sh(B, &format!("cat >/run/stalling.py <<'END'\n{STALLING}END\nsystemd-run --quiet --unit stalling python3 /run/stalling.py"));
-    scene.await_success(B, "test -S /run/stalling.sock");
-    scene.sh(B, "echo 'docker: {engine: /run/stalling.sock}' >>/etc/overlay/agent.yaml; systemctl restart overlay-agent");
-    scene.await_success(B, "test -e /run/stalled");
+    let options =
+        "--network none --volume /run/docker.sock:/docker.sock --volume /run/stalling:/out";
+    scene.sh(
+        B,
+        &format!("docker run --detach --name stalling {options} box:1 python3 -c '{STALLING}'"),
+    );
+    scene.await_success(B, "test -S /run/stalling/docker.sock");
+    scene.sh(B, "echo 'docker: {engine: /run/stalling/docker.sock}' >>/etc/overlay/agent.yaml; systemctl restart overlay-agent");
+    scene.await_success(B, "docker logs stalling | grep stalled");
 
     scene.run(B, "web", "--network blue --label overlay.publish=8081:80");
 
@@ -65,7 +70,10 @@ pub(crate) fn a_new_container_does_not_wait_for_dockers_list_of_all(scene: &Scen
     scene.await_success(A, &request);
     // The agent has not given up on its first list yet, which it does after 30 s.
     scene.refusal(B, "overlay doctor | grep 'could not list'");
-    scene.sh(B, "sed -i /stalling/d /etc/overlay/agent.yaml; systemctl restart overlay-agent; systemctl stop stalling");
+    scene.sh(
+        B,
+        "sed -i /stalling/d /etc/overlay/agent.yaml; systemctl restart overlay-agent",
+    );
 }
 
 pub(crate) fn a_removed_network_leaves_docker_once_that_agrees(scene: &Scene) {

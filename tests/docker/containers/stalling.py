@@ -1,26 +1,24 @@
-"""Relays /run/stalling.sock to Docker, but never answers a request for the list of running containers."""
+"""Relays /out/docker.sock to /docker.sock, but never answers a request for the list of running containers."""
 
-import asyncio
-from pathlib import Path
+import socket
+import threading
 
 
-async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    while data := await reader.read(65536):
+def relay(source: socket.socket, sink: socket.socket) -> None:
+    while data := source.recv(65536):
         if b"/containers/json HTTP" in data:
-            Path("/run/stalled").touch()
-            continue
-        writer.write(data)
-    writer.close()
+            print("stalled", flush=True)
+        else:
+            sink.sendall(data)
+    sink.shutdown(socket.SHUT_WR)
 
 
-async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    from_docker, to_docker = await asyncio.open_unix_connection("/run/docker.sock")
-    await asyncio.gather(relay(reader, to_docker), relay(from_docker, writer))
-
-
-async def main() -> None:
-    server = await asyncio.start_unix_server(serve, "/run/stalling.sock")
-    await server.serve_forever()
-
-
-asyncio.run(main())
+server = socket.socket(socket.AF_UNIX)
+server.bind("/out/docker.sock")
+server.listen()
+while True:
+    client, _ = server.accept()
+    docker = socket.socket(socket.AF_UNIX)
+    docker.connect("/docker.sock")
+    threading.Thread(target=relay, args=(client, docker)).start()
+    threading.Thread(target=relay, args=(docker, client)).start()
