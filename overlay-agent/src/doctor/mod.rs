@@ -242,7 +242,7 @@ fn half_moved(records: &Records) -> Option<Check> {
         "on Docker's overlay driver and on this one: {}",
         services.join(", ")
     );
-    (!services.is_empty()).then(|| ok("half moved", detail))
+    (!services.is_empty()).then(|| ok(Check::HALF_MOVED, detail))
 }
 
 /// Unreadable Docker records, if there are any.

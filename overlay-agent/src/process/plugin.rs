@@ -96,6 +96,9 @@ pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
         docker(&["plugin", "enable", &name])?;
     }
     report(&format!("Docker's swarm can use the network driver {name}"));
+    report(
+        "enable it on every node, create a network with it, and check the result with `overlay doctor`",
+    );
     Ok(())
 }
 

@@ -31,6 +31,11 @@ pub struct Check {
     pub remedy: Option<String>,
 }
 
+impl Check {
+    /// The check that lists the services on both drivers. It passes, but only appears during a move, when users look for it.
+    pub const HALF_MOVED: &str = "half moved";
+}
+
 /// Checks everything that could keep this node from working.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -9,10 +9,15 @@ pub(crate) fn checks(checks: &[Check]) -> String {
     format!("{}\n{}", lines(checks.iter()), summary(checks))
 }
 
-/// Only failures, then warnings, and the summary of all checks.
+/// Only failures, warnings and the state of a move, and the summary of all checks.
 pub(crate) fn findings(checks: &[Check]) -> String {
     let with = |verdict| checks.iter().filter(move |check| check.verdict == verdict);
-    let found = lines(with(CheckVerdict::Fail).chain(with(CheckVerdict::Warn)));
+    let moved = with(CheckVerdict::Ok).filter(|check| check.name == Check::HALF_MOVED);
+    let found = lines(
+        with(CheckVerdict::Fail)
+            .chain(with(CheckVerdict::Warn))
+            .chain(moved),
+    );
     let gap = if found.is_empty() { "" } else { "\n" };
     format!("{found}{gap}{}", summary(checks))
 }

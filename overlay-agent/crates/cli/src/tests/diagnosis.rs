@@ -61,6 +61,13 @@ async fn doctor_marks_verdicts() {
 "
     );
     assert_eq!(on_terminal(&ill, "doctor --all").await, bad.text);
+    let moved = json!({"name": "half moved", "verdict": "ok", "detail": "shop_web"});
+    let moving = replying::<Diagnose>(json!([kernel, moved]));
+    assert!(
+        on_terminal(&moving, "doctor")
+            .await
+            .starts_with("✓ half moved  shop_web\n\n2 passed")
+    );
     let perfect = replying::<Diagnose>(json!([kernel]));
     assert_eq!(
         on_terminal(&perfect, "doctor").await,
