@@ -216,10 +216,9 @@ fn devices_that_were_set_down_or_deleted_are_back_at_once() {
     for (device, total) in [(VXLAN, 1), (&container, 2)] {
         host.ip(&[format!("link set {device} down")]).expect("down");
         await_repairs(&pair.a, total);
-        assert!(
-            link::find(host, device).expect("a device").is_up(),
-            "{device}"
-        );
+        // The flag, because the operational state of a vxlan device is always unknown.
+        let shown = host.exec("ip", &["-o", "link", "show", device]);
+        assert!(shown.expect("a device").contains(",UP"), "{device}");
     }
     pair.check_reach().expect("it reaches");
 
