@@ -3,7 +3,7 @@
 mod docker_user;
 
 use std::{
-    io::{Read as _, Write as _},
+    io::Write as _,
     net::SocketAddr,
     thread,
     time::Duration,
