@@ -2,12 +2,7 @@
 
 mod docker_user;
 
-use std::{
-    io::Write as _,
-    net::SocketAddr,
-    thread,
-    time::Duration,
-};
+use std::{io::Write as _, net::SocketAddr, thread, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use overlay_tests::{
