@@ -184,7 +184,9 @@ impl Responder {
             }
             resolution @ (Resolution::Local(_) | Resolution::Forward | Resolution::Refused) => {
                 Step::Forward(Box::new(ForwardRequest {
-                    service: live_service(&zone, &client, name).filter(|_| rivals != 0),
+                    service: (rivals != 0)
+                        .then(|| live_service(&zone, &client, name))
+                        .flatten(),
                     question: Question {
                         message: message.to_vec(),
                         end: query.end,
