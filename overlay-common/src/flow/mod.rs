@@ -138,6 +138,9 @@ pub const FLOW_THROUGH_HOST: u8 = 4;
 /// of the host: the [`FLOW_REVERSE`] one has the transit address as its source.
 pub const FLOW_OUTSIDE: u8 = 8;
 
+/// [`Flow::flags`]: the entry node has named a task that is gone, and this node has given the TCP connection to another one.
+pub const FLOW_REASSIGNED: u8 = 16;
+
 impl Flow {
     /// Key into `PEER` for a published port's entry: the task's node in a [`FLOW_FORWARD`] entry, the entry node in a
     /// [`FLOW_REVERSE`] entry. 0 for this node, and for the entries of virtual IPs.

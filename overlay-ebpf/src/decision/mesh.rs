@@ -13,6 +13,9 @@ const PREFIX: [u8; 2] = [0x02, 0x42];
 /// direct server return.
 const THROUGH_ENTRY_NODE: u8 = 0x04;
 
+/// This bit of the destination's first byte says that a reply is not from the task that the entry node has named.
+pub const REASSIGNED: u8 = 0x08;
+
 headers! {
     /// The two Ethernet addresses of a frame.
     pub struct TaskMacs [12] {

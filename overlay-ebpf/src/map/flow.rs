@@ -73,6 +73,7 @@ impl FlowEntry {
 
     setters! {
         set_last_seen: last_seen: u32;
+        set_backend: backend: u32;
         set_peer: location: u32;
         set_ifindex: location: u32;
         set_state: state: u8;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use overlay_common::service::Backend;
 use overlay_tests::interrupt;
 
 use super::{
@@ -216,15 +217,45 @@ fn with_direct_return_the_tasks_node_answers_the_client_itself() {
     }
 }
 
+fn name_task(frame: &mut [u8], task: IpAddr) {
+    let task = Address::from(task).bytes();
+    frame[..6].copy_from_slice(&[2, 0x42, task[12], task[13], task[14], task[15]]);
+    frame[6..12].copy_from_slice(&[2, 0x42, task[8], task[9], task[10], task[11]]);
+}
+
+#[test]
+fn a_connection_that_another_task_has_taken_outlives_the_task_that_was_named() {
+    let mut fixture = published();
+    fixture.send_as_server();
+    for family in families_here() {
+        // As the task's node, which does not have the named task, and although the port has direct server return.
+        let mut frame = from_entry_node(&family, TCP, DIRECT, SYN);
+        name_task(&mut frame, family.remote);
+        fixture.run(FROM_UNDERLAY, &encapsulated(PEER_VTEP, &frame));
+        let answered = fixture.run(FROM_CONTAINER, &from_task(&family, TCP, SYN | ACK));
+        expect(&answered, Walk::MeshReplied);
+
+        // As the entry node, which gets such a reply, and then hears that the named task is gone.
+        fixture.run(FROM_UNDERLAY, &from_client(&family, TCP, FAR, SYN));
+        let mut answer = from_far_task(&family, TCP, SYN | ACK);
+        answer[..6].copy_from_slice(&decapsulated(&answered)[..6]);
+        fixture.run(FROM_UNDERLAY, &encapsulated(PEER_VTEP, &answer));
+        let mut backends: HashMap<_, u32, Backend> = fixture.map(abi::map::BACKEND);
+        backends.remove(&(family.backend + 1)).expect("a backend");
+
+        let outcome = fixture.run(FROM_UNDERLAY, &from_client(&family, TCP, FAR, ACK));
+
+        expect(&outcome, Walk::MeshSent);
+    }
+}
+
 #[test]
 fn the_task_that_the_entry_node_chose_gets_the_packet() {
     let mut fixture = published();
     for family in families_here() {
         let mut frame = from_entry_node(&family, TCP, FAR, SYN);
         // The ring of this node has the server only; the client is a task, too.
-        let task = Address::from(family.client).bytes();
-        frame[..6].copy_from_slice(&[2, 0x42, task[12], task[13], task[14], task[15]]);
-        frame[6..12].copy_from_slice(&[2, 0x42, task[8], task[9], task[10], task[11]]);
+        name_task(&mut frame, family.client);
 
         let outcome = fixture.run(FROM_UNDERLAY, &encapsulated(PEER_VTEP, &frame));
 

@@ -40,7 +40,9 @@ pub(in crate::program) fn is_current(
     }
     // Compares with the entry's network, not the service's present one, so that connections outlive the service's move.
     if flow.backend == 0 {
-        return map::endpoint::exists(&EndpointKey::new(flow.vni, flow.server_address));
+        // If the task's node has selected the task, only that node knows when the task is gone.
+        return flow.peer() != 0
+            || map::endpoint::exists(&EndpointKey::new(flow.vni, flow.server_address));
     }
     map::service::backend(flow.backend).is_some_and(|backend| backend.vni == flow.vni)
 }

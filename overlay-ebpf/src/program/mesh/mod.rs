@@ -26,7 +26,7 @@ use overlay_common::{address::Address, reason::Reason, walk::Walk};
 use overlay_ebpf::{
     decision::{
         cache::{Hints, Scope},
-        mesh::TaskMacs,
+        mesh::{REASSIGNED, TaskMacs},
         outbound,
         verdict::Verdict,
     },
@@ -232,7 +232,7 @@ fn to_node(
     encapsulate::to_peer(frame, tunnel, &parsed.ip, (mac, walk), peer, hints)
 }
 
-/// The Ethernet addresses of a request name its task. In a reply they are unused. Returns the destination.
+/// The Ethernet addresses of a request name its task. Those of a reply only say whether it is [`REASSIGNED`]. Returns the destination.
 #[inline(always)]
 fn write_macs(
     frame: &mut TcFrame,
@@ -251,7 +251,9 @@ fn write_macs(
         frame.0.store(0, macs)?;
     }
     map::state::barrier();
-    Ok(macs.destination)
+    let mut destination = macs.destination;
+    destination[0] |= u8::from(translation.is_reassigned) * REASSIGNED;
+    Ok(destination)
 }
 
 /// Sends a reply by the host's route to the client. With direct server return, its source is an address of the entry node.

@@ -8,8 +8,8 @@ use overlay_common::{
     walk::Walk,
 };
 use overlay_ebpf::{
-    decision::{protection::Protection, socket::is_same},
-    packet::quote::Quote,
+    decision::{mesh::REASSIGNED, protection::Protection, socket::is_same},
+    packet::{header::Ethernet, quote::Quote},
 };
 
 use super::{
@@ -41,6 +41,9 @@ pub(super) fn classify(
     }
     if let Some(entry) = lookup_client(origin, &parsed.key, translation) {
         check_encryption(origin, translation.protection)?;
+        if frame.header::<Ethernet>(0)?.destination[0] & REASSIGNED != 0 {
+            entry.set_backend(0);
+        }
         fragments::track_request(parsed);
         let protocol = parsed.transport.protocol;
         conntrack::update(entry, Direction::Opposite, protocol, parsed.tcp_flags);

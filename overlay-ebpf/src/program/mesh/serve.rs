@@ -3,8 +3,8 @@
 use overlay_common::{
     endpoint::EndpointKey,
     flow::{
-        FLOW_ENCRYPTED, FLOW_THROUGH_ENTRY_NODE, FLOW_THROUGH_HOST, Flow, FlowKey, SNAT_IPV4,
-        SNAT_IPV6,
+        FLOW_ENCRYPTED, FLOW_REASSIGNED, FLOW_THROUGH_ENTRY_NODE, FLOW_THROUGH_HOST, Flow, FlowKey,
+        SNAT_IPV4, SNAT_IPV6,
     },
     reason::Reason,
     service::{PORT_DIRECT_RETURN, PORT_ENCRYPTED},
@@ -12,7 +12,7 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     decision::{mesh, protection::Protection, socket::is_same},
-    packet::header::Ethernet,
+    packet::header::{Ethernet, PROTOCOL_TCP},
 };
 
 use super::{Next, flow, host, port::Published};
@@ -132,11 +132,17 @@ fn select(
     }
     if let Some(named) = mesh::task_of(ethernet, &flow.server_address)
         && !is_same(&named, &flow.server_address)
-        && map::endpoint::exists(&EndpointKey::new(flow.vni, named))
     {
-        // Only the entry node knows the number of this backend.
-        (flow.server_address, flow.backend) = (named, 0);
-    } else if published.is_drained {
+        if map::endpoint::exists(&EndpointKey::new(flow.vni, named)) {
+            // Only the entry node knows the number of this backend.
+            (flow.server_address, flow.backend) = (named, 0);
+            return Ok(());
+        }
+        // The replies must tell the entry node, or it resets the connection when it hears that its task is gone.
+        flow.flags |=
+            u8::from(key.protocol() == PROTOCOL_TCP) * (FLOW_REASSIGNED | FLOW_THROUGH_ENTRY_NODE);
+    }
+    if published.is_drained {
         return Err(Reason::NoBackend);
     }
     Ok(())

@@ -14,7 +14,7 @@ pub(super) mod transit;
 use overlay_common::{
     endpoint::EndpointKey,
     flow::{
-        FLOW_FORWARD, FLOW_REVERSE, FLOW_THROUGH_ENTRY_NODE, Flow, FlowKey,
+        FLOW_FORWARD, FLOW_REASSIGNED, FLOW_REVERSE, FLOW_THROUGH_ENTRY_NODE, Flow, FlowKey,
         progress::{self, SILENT},
     },
     policy::{ALLOWED_BY_RECEIVER, ALLOWED_BY_SENDER},
@@ -75,6 +75,8 @@ pub(super) struct Translation {
     pub(super) is_through_host: bool,
     /// Whether replies must pass the entry node, even with direct server return.
     pub(super) is_through_entry_node: bool,
+    /// Whether the task is not the one that the entry node has named.
+    pub(super) is_reassigned: bool,
 }
 
 impl Translation {
@@ -85,6 +87,7 @@ impl Translation {
         self.protection = self.protection.or(flow.is_encrypted());
         self.is_through_host = flow.is_through_host();
         self.is_through_entry_node = flow.flags & FLOW_THROUGH_ENTRY_NODE != 0;
+        self.is_reassigned = flow.flags & FLOW_REASSIGNED != 0;
         self.reverse_key = flow.reverse_key(key);
     }
 
