@@ -7,6 +7,12 @@ def say(client):
     return f"{socket.gethostname()} {client[0].removeprefix('::ffff:')}\n".encode()
 
 
+def answer_request(request, client):
+    with request:
+        request.recv(1000)
+        request.sendall(b"HTTP/1.0 200 OK\r\n\r\n" + say(client))
+
+
 def answer_packets():
     packets = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
     packets.bind(("::", 80))
@@ -20,7 +26,4 @@ signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
 threading.Thread(target=answer_packets, daemon=True).start()
 requests = socket.create_server(("::", 80), family=socket.AF_INET6, dualstack_ipv6=True)
 while True:
-    request, client = requests.accept()
-    request.recv(1000)
-    request.sendall(b"HTTP/1.0 200 OK\r\n\r\n" + say(client))
-    request.close()
+    threading.Thread(target=answer_request, args=requests.accept(), daemon=True).start()

@@ -14,7 +14,10 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::{Debian, Processes};
-use crate::{Namespace, Session, Underlay, Wiring, interrupt, process};
+use crate::{
+    Namespace, Session, Underlay, Wiring, interrupt,
+    process::{self, report_failure},
+};
 
 /// Environment variables: the directory with the files of hosts without Docker, and with it.
 pub const TREE: &str = "OVERLAY_TREE";
@@ -55,6 +58,29 @@ impl Deref for Booted {
     fn deref(&self) -> &Hosts {
         &self.hosts
     }
+}
+
+/// A test that fails shows what the agents and Docker logged.
+impl Drop for Booted {
+    fn drop(&mut self) {
+        if !thread::panicking() {
+            return;
+        }
+        for host in &self.hosts.debians {
+            let what = format!("journal of host {}", host.name);
+            report_failure(&what, &anyhow!(journal(host)));
+        }
+    }
+}
+
+/// The last lines that the agent and Docker have logged. Empty if the host is off.
+fn journal(host: &Debian) -> String {
+    let lines = ["overlay-agent", "docker"].map(|unit| {
+        let command =
+            format!("journalctl --no-pager --output=short-precise --lines=30 --unit={unit}");
+        host.sh(&command).unwrap_or_default()
+    });
+    lines.concat()
 }
 
 impl Index<usize> for Hosts {
@@ -191,11 +217,8 @@ impl Hosts {
     /// Runs a script on the host at `place`. An error quotes the host's journal.
     pub fn sh(&self, place: usize, script: &str) -> Result<String> {
         let host = &self.debians[place];
-        host.sh(script).map_err(|error| {
-            let journal =
-                host.sh("journalctl --no-pager --lines=30 --unit=overlay-agent --unit=docker");
-            anyhow!("{error:#}\n{}", journal.unwrap_or_default())
-        })
+        host.sh(script)
+            .map_err(|error| anyhow!("{error:#}\n{}", journal(host)))
     }
 
     /// Runs a script until it succeeds.
