@@ -5,10 +5,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io::Write as _,
-    thread,
 };
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use overlay_tests::{interrupt, process::Daemon};
 use serde_json::{Value, json};
 
@@ -102,6 +101,7 @@ impl Move<'_> {
             let db = self.service(if place == 0 { &own } else { &all }, &[]);
             let file = json!({"services": {"app": app, "db": db}, "networks": networks});
             self.scene.deploy(&stack, &file.to_string(), "")?;
+            eventually(|| self.expect_settled())?;
             apps.push((format!("{stack}_app:80"), format!("{stack}_app")));
         }
         let file =
@@ -255,19 +255,15 @@ pub(crate) fn two_stacks_move_there_and_back(scene: &Scene) -> Result<()> {
         ("mvo", "overlay-ebpf:latest", 8310),
     ];
 
-    let [dockers, ours] = thread::scope(|scope| {
-        let running = moves.map(|(name, driver, port)| {
-            scope.spawn(move || {
-                Move {
-                    scene,
-                    name,
-                    driver,
-                    port,
-                }
-                .run()
-            })
-        });
-        running.map(|it| it.join().map_err(|_panic| anyhow!("a panic"))?)
+    // One after the other: together they overload an emulated machine until Docker takes a node for down.
+    let [dockers, ours] = moves.map(|(name, driver, port)| {
+        Move {
+            scene,
+            name,
+            driver,
+            port,
+        }
+        .run()
     });
 
     let (dockers, ours) = (dockers?, ours?);

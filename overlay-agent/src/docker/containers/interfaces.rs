@@ -13,7 +13,6 @@ use tracing::info;
 
 use crate::{
     agent::docker::records::EndpointRecord,
-    clock::unix_time,
     docker::{
         driver::{DockerDriver, Scope},
         networks::adoption::is_of_one_host,
@@ -124,7 +123,12 @@ fn record(driver: &DockerDriver, endpoint: &ContainerEndpoint) -> Result<Endpoin
 }
 
 /// Detaches Docker's endpoints that none of the running containers has. Docker gives up on a driver that does not answer.
-pub(super) async fn remove_others(driver: &DockerDriver, running: &[ListedContainer]) {
+/// `asked_s` is when Docker was asked for the list, in seconds since the epoch.
+pub(super) async fn remove_others(
+    driver: &DockerDriver,
+    running: &[ListedContainer],
+    asked_s: u64,
+) {
     let Ok(plane) = driver.agent.plane() else {
         return;
     };
@@ -133,11 +137,11 @@ pub(super) async fn remove_others(driver: &DockerDriver, running: &[ListedContai
         .flat_map(|it| &it.endpoints)
         .map(|it| &it.id)
         .collect();
-    let (all, now) = (plane.shared.directory().all(), unix_time().as_secs());
+    let all = plane.shared.directory().all();
     for (id, endpoint) in all {
         if endpoint.is_dockers
             && !listed.contains(&id)
-            && now.abs_diff(endpoint.created) > START_TIME_S
+            && asked_s.abs_diff(endpoint.created) > START_TIME_S
         {
             info!(
                 endpoint = endpoint.name,

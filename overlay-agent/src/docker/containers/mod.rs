@@ -37,6 +37,7 @@ use self::{detours::Detours, networks::Networks, signals::Meaning};
 use super::{driver::DockerDriver, labels::SERVICE, service_id, waiting::ClusterChanges};
 use crate::{
     agent::{docker::attached::attach_again, drain},
+    clock::unix_time,
     owner::Amendment,
     problems::{Kind, Problem},
     swarm::Plane,
@@ -56,6 +57,8 @@ const SWARM_SERVICE: &str = "com.docker.swarm.service.id";
 
 /// The containers that Docker lists.
 struct Lists {
+    /// When Docker was asked, in seconds since the epoch.
+    asked_s: u64,
     running: Listing<ListedContainer>,
     /// Also those that do not run, if some were removed since the last such list.
     all: Option<Vec<ListedContainer>>,
@@ -165,13 +168,18 @@ impl<'a> Containers<'a> {
         let (engine, wants_all) = (self.engine.clone(), std::mem::take(&mut self.has_removed));
         self.has_created = false;
         self.listing.spawn(async move {
+            let asked_s = unix_time().as_secs();
             let running = engine.running().await?;
             let all = if wants_all {
                 Some(engine.containers().await?)
             } else {
                 None
             };
-            Ok(Lists { running, all })
+            Ok(Lists {
+                asked_s,
+                running,
+                all,
+            })
         });
     }
 
@@ -185,7 +193,14 @@ impl<'a> Containers<'a> {
     }
 
     /// Inspects the containers that have changed or lack an endpoint.
-    async fn compare_all(&mut self, Lists { running, all }: Lists) {
+    async fn compare_all(
+        &mut self,
+        Lists {
+            asked_s,
+            running,
+            all,
+        }: Lists,
+    ) {
         if let Some(all) = all {
             images::save_all(&self.driver.records, self.engine, &all).await;
             if self.has_created {
@@ -197,7 +212,7 @@ impl<'a> Containers<'a> {
         }
         self.set_problems("", super::unreadable("container", &running));
         if running.unreadable.is_empty() {
-            interfaces::remove_others(self.driver, &running.objects).await;
+            interfaces::remove_others(self.driver, &running.objects, asked_s).await;
         }
         let listed = running.objects.into_iter().map(|it| (it.id.clone(), it));
         let before = std::mem::replace(&mut self.listed, listed.collect());

@@ -20,7 +20,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use overlay_api::{ApiError, ErrorKind};
 use overlay_cluster::state::Change;
 use overlay_docker::engine::{Engine, EngineError};
-use overlay_model::{ClusterView, chain};
+use overlay_model::{ClusterService, ClusterView, ServiceId, TaskState, chain};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -32,7 +32,7 @@ use super::networks::SwarmNetworks;
 use crate::{
     docker::{driver::DockerDriver, service_id, service_steps::Step, unreadable},
     problems::{Kind, Problem},
-    swarm::Access,
+    swarm::{Access, claims_in},
 };
 
 /// Time between two comparisons while a service is [active](Activity).
@@ -99,7 +99,8 @@ impl<'a> Services<'a> {
         };
         let view = access.view.borrow().clone();
         let (problems, interval) = match self.survey(&view, networks).await {
-            Ok(Some(survey)) => {
+            Ok(Some(mut survey)) => {
+                survey.unannounced = self.unannounced(&access, &survey.moved(&view)).await;
                 self.apply(&access, &view, &survey, networks.may_change)
                     .await
             }
@@ -133,6 +134,7 @@ impl<'a> Services<'a> {
             active: BTreeSet::new(),
             ending: Vec::new(),
             running: BTreeMap::new(),
+            unannounced: BTreeSet::new(),
         };
         // Without a leader, Docker listed too few networks.
         if !self.is_listing || survey.lacks_networks() {
@@ -185,6 +187,28 @@ impl<'a> Services<'a> {
         });
         survey.running = listing.buffer_unordered(MAX_AT_ONCE).try_collect().await?;
         Ok(Some(survey))
+    }
+
+    /// Those of `services` of which no node announces a running task. A busy Docker can take half a minute to describe a new
+    /// container to its node's agent.
+    async fn unannounced(
+        &self,
+        access: &Access,
+        services: &[&ClusterService],
+    ) -> BTreeSet<ServiceId> {
+        let mut unannounced: BTreeSet<ServiceId> = services.iter().map(|it| it.id).collect();
+        if let Ok(plane) = self.driver.agent.plane()
+            && !services.is_empty()
+        {
+            let networks = services.iter().flat_map(|it| it.networks.keys().copied());
+            let claims = claims_in(access, &plane.shared, &networks.collect()).await;
+            for task in claims.into_iter().filter_map(|(_, claim)| claim.task) {
+                if task.state == TaskState::Running {
+                    unannounced.remove(&task.service);
+                }
+            }
+        }
+        unannounced
     }
 
     async fn apply(

@@ -41,6 +41,8 @@ pub(super) struct Survey {
     pub(super) ending: Vec<EngineTask>,
     /// The running tasks of services that [may be moving](Survey::moving), by service.
     pub(super) running: BTreeMap<String, Vec<EngineTask>>,
+    /// The services that [have moved](Survey::moved), but of which no node has announced a running task yet.
+    pub(super) unannounced: BTreeSet<ServiceId>,
 }
 
 #[derive(Debug, Default)]
@@ -77,6 +79,14 @@ impl Survey {
         services.map(|service| service.id.clone()).collect()
     }
 
+    /// The services that the cluster still has as moving, although Docker has finished and their tasks run.
+    pub(super) fn moved<'a>(&self, view: &'a ClusterView) -> Vec<&'a ClusterService> {
+        let running = self.running.iter();
+        let at_rest = running.filter(|(id, tasks)| !tasks.is_empty() && !self.active.contains(*id));
+        let known = at_rest.filter_map(|(id, _)| view.services.get(&service_id(id)));
+        known.filter(|it| it.is_moving()).map(|it| &**it).collect()
+    }
+
     fn vnis<'a>(
         &self,
         ids: impl Iterator<Item = &'a String>,
@@ -107,8 +117,9 @@ impl Survey {
         let dockers = ClusterService::ports_label(dockers.map(|port| port.at(0)));
         // On a busy host, Docker has finished before all nodes know that the new tasks run.
         let known = view.services.get(&service_id(&service.id));
-        let is_settling =
-            self.active.contains(&service.id) && known.is_some_and(|it| it.is_moving());
+        let is_settling = known.is_some_and(|it| {
+            it.is_moving() && self.active.contains(&service.id) || self.unannounced.contains(&it.id)
+        });
         let is_leaving = wanted.is_empty();
         let (foreign, ours): (Vec<_>, Vec<_>) = tasks.iter().partition(|it| vnis(it).is_empty());
         let stays = |task: &&EngineTask| self.ending.iter().all(|other| other.id != task.id);

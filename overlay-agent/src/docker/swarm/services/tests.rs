@@ -62,6 +62,7 @@ fn survey(services: &[EngineService]) -> Survey {
         active: BTreeSet::new(),
         ending: Vec::new(),
         running: BTreeMap::new(),
+        unannounced: BTreeSet::new(),
     }
 }
 
@@ -371,6 +372,25 @@ fn nodes_that_know_no_running_task_yield_until_the_service_is_at_rest() {
         yields(&[("overlay.allow-from", "stack")]),
         [true, false, false]
     );
+}
+
+#[test]
+fn a_move_ends_when_a_node_has_announced_a_running_task() {
+    let (mut view, mut survey) = (empty(), survey(&[web(1, "8080:80", &[])]));
+    let id = survey.services.objects[0].id.clone();
+    survey
+        .running
+        .insert(id.clone(), vec![task("old", &["n3"])]);
+    settle(&survey, &mut view);
+    survey.running.insert(id, vec![task("new", &["n1"])]);
+
+    survey.unannounced = survey.moved(&view).iter().map(|it| it.id).collect();
+    let known = settle(&survey, &mut view).unwrap();
+    assert!(known.yields(known.ports.first().unwrap(), false));
+
+    survey.unannounced.clear();
+    assert!(!settle(&survey, &mut view).unwrap().is_moving());
+    assert!(survey.moved(&view).is_empty());
 }
 
 #[test]
