@@ -37,3 +37,21 @@ jobs:
           name: overlay-${{ github.ref_name }}
           path: dist
           if-no-files-found: error
+  release:
+    needs: packages
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: overlay-${{ github.ref_name }}
+          path: dist
+      - name: Attach the packages and their checksums to the tag's release
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: |
+          gh release view "$GITHUB_REF_NAME" >/dev/null ||
+            gh release create "$GITHUB_REF_NAME" --verify-tag --notes "CHANGELOG.md lists the changes and the steps of the upgrade."
+          gh release upload "$GITHUB_REF_NAME" dist/* --clobber

@@ -1,5 +1,4 @@
-//! Finds or installs a Rust compiler for eBPF and for static programs: it must have the source of the standard library,
-//! and an LLVM that is no newer than bpf-linker's.
+//! Finds or installs a Rust compiler for eBPF and for static programs: it must have the source of the standard library.
 
 use std::{
     fmt,
@@ -23,6 +22,22 @@ const CLIPPY: &str = "rust-web-clippy";
 
 /// The oldest release that our crates support.
 const OLDEST: &str = env!("CARGO_PKG_RUST_VERSION");
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Purpose {
+    /// The compiler's LLVM must be no newer than bpf-linker's.
+    Ebpf,
+    Musl,
+}
+
+impl fmt::Display for Purpose {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Ebpf => "eBPF programs",
+            Self::Musl => "the standard library for musl",
+        })
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct Compiler {
@@ -114,11 +129,11 @@ impl Compiler {
     }
 
     /// Why this compiler cannot be used; `None` if it can.
-    fn rejection(&self) -> Option<String> {
+    fn rejection(&self, purpose: Purpose) -> Option<String> {
         let core = self.sysroot.join("lib/rustlib/src/rust/library/core");
         if !core.exists() {
             Some("lacks the source of `core` (component rust-src)".to_owned())
-        } else if numbers(&self.llvm)[0] > LLVM {
+        } else if purpose == Purpose::Ebpf && numbers(&self.llvm)[0] > LLVM {
             Some(format!("uses a newer LLVM than the linker (LLVM {LLVM})"))
         } else if numbers(&self.release) < numbers(OLDEST) {
             Some(format!("is older than {OLDEST}"))
@@ -141,15 +156,15 @@ impl fmt::Display for Compiler {
 }
 
 /// Finds a compiler, or installs one.
-pub(super) fn compiler(install: Install) -> Result<Compiler> {
-    let refused = match choose() {
+pub(super) fn compiler(purpose: Purpose, install: Install) -> Result<Compiler> {
+    let refused = match choose(purpose) {
         Ok(compiler) => return Ok(compiler),
         Err(refused) => refused,
     };
-    eprintln!("no Rust compiler for eBPF found{}", listed(&refused));
+    eprintln!("no Rust compiler for {purpose} found{}", listed(&refused));
     if install == Install::Forbidden {
         bail!(
-            "no Rust compiler for eBPF found: install the packages {}, or run `rustup toolchain install nightly \
+            "no Rust compiler for {purpose} found: install the packages {}, or run `rustup toolchain install nightly \
              --component rust-src`",
             PACKAGES.join(" ")
         );
@@ -157,9 +172,9 @@ pub(super) fn compiler(install: Install) -> Result<Compiler> {
     // Outdated package lists may contain only an old compiler.
     packages::update()?;
     packages::install(&PACKAGES)?;
-    choose().or_else(|refused| {
+    choose(purpose).or_else(|refused| {
         bail!(
-            "{} are installed, but no compiler can build eBPF programs{}",
+            "{} are installed, but no compiler can build {purpose}{}",
             PACKAGES.join(" and "),
             listed(&refused)
         )
@@ -167,11 +182,11 @@ pub(super) fn compiler(install: Install) -> Result<Compiler> {
 }
 
 /// The first usable compiler, or the reasons against all.
-fn choose() -> Result<Compiler, Vec<String>> {
+fn choose(purpose: Purpose) -> Result<Compiler, Vec<String>> {
     let mut refused = Vec::new();
     for rustc in candidates() {
         match Compiler::at(&rustc) {
-            Ok(compiler) => match compiler.rejection() {
+            Ok(compiler) => match compiler.rejection(purpose) {
                 None => return Ok(compiler),
                 Some(rejection) => refused.push(format!("{compiler} {rejection}")),
             },

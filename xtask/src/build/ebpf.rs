@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::{
     ToolOptions,
-    compiler::{Compiler, compiler},
+    compiler::{Compiler, Purpose, compiler},
     linker::{self, linker},
 };
 use crate::{files, packages::Install, process, workspace};
@@ -213,7 +213,7 @@ struct Tools {
 impl Tools {
     /// Finds the tools and installs missing ones. If that is not allowed, the error names all missing tools.
     fn ready(install: Install) -> Result<Self> {
-        let compiler = match (compiler(install), install) {
+        let compiler = match (compiler(Purpose::Ebpf, install), install) {
             (Ok(compiler), _) => compiler,
             (Err(error), Install::Allowed) => return Err(error),
             (Err(first), Install::Forbidden) => match linker(install) {

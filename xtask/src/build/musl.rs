@@ -1,5 +1,5 @@
-//! Builds statically linked programs for either architecture. Debian has no standard library of Rust for musl, so cargo
-//! builds it, with the compiler for eBPF. The C libraries are Debian's.
+//! Builds statically linked programs for either architecture. Rust's standard library for musl is that of rustup's target, if
+//! that is installed. Debian has none, so cargo otherwise builds it, with Debian's C libraries.
 
 use std::{
     path::{Path, PathBuf},
@@ -11,7 +11,7 @@ use overlay_tests::Binaries;
 
 use super::{
     ToolOptions,
-    compiler::{Compiler, compiler},
+    compiler::{Compiler, Purpose, compiler},
 };
 use crate::{
     architecture::Architecture, archive::Archive, files, packages::Install, process, workspace,
@@ -29,7 +29,8 @@ const UNWINDER: &str = "libunwind-14-dev";
 #[derive(Debug)]
 pub(crate) struct Musl {
     architecture: Architecture,
-    compiler: Compiler,
+    /// The compiler that builds the standard library. `None` if the default one has it for the target.
+    compiler: Option<Compiler>,
     /// The unpacked packages.
     root: PathBuf,
     is_offline: bool,
@@ -47,9 +48,20 @@ impl Musl {
         );
         let _lock = workspace::lock(DIRECTORY)?;
         files::make_once(&root, |fresh| unpack(architecture, fresh))?;
+        let compiler = if has_target(architecture) {
+            None
+        } else {
+            let found = compiler(Purpose::Musl, tooling.install());
+            Some(found.with_context(|| {
+                format!(
+                    "Rust lacks the target: run `rustup target add {}`",
+                    target(architecture)
+                )
+            })?)
+        };
         Ok(Self {
             architecture,
-            compiler: compiler(tooling.install())?,
+            compiler,
             root,
             is_offline: tooling.offline,
         })
@@ -75,14 +87,18 @@ impl Musl {
         let start = PathBuf::from(process::output(gcc)?.trim());
         let of_gcc = start.parent().context("could not find GCC's libraries")?;
         let libraries = of_musl(self.architecture, &self.root, "lib");
-        let flags = [
-            format!("-Clinker={}", compiler.display()),
-            format!("-Lnative={}", libraries.display()),
-            format!("-Lnative={}", of_gcc.display()),
-        ];
-        let mut cargo = self.compiler.cargo();
+        let mut flags = vec![format!("-Clinker={}", compiler.display())];
+        let mut cargo = self
+            .compiler
+            .as_ref()
+            .map_or_else(workspace::cargo, Compiler::cargo);
+        cargo.arg(verb);
+        if self.compiler.is_some() {
+            flags.extend([&libraries, of_gcc].map(|it| format!("-Lnative={}", it.display())));
+            cargo.arg("-Zbuild-std=std,panic_unwind");
+        }
         cargo
-            .args([verb, "-Zbuild-std=std,panic_unwind", "--target", &target])
+            .args(["--target", &target])
             .args(self.is_offline.then_some("--offline"))
             .arg("--target-dir")
             .arg(workspace::target_dir(DIRECTORY))
@@ -105,6 +121,16 @@ impl Musl {
 /// Rust's name.
 fn target(architecture: Architecture) -> String {
     format!("{}-unknown-linux-musl", architecture.cpu())
+}
+
+fn has_target(architecture: Architecture) -> bool {
+    let mut rustc = Command::new("rustc");
+    rustc.current_dir(workspace::root()).args([
+        "--print=target-libdir",
+        "--target",
+        &target(architecture),
+    ]);
+    process::output(rustc).is_ok_and(|directory| Path::new(directory.trim()).is_dir())
 }
 
 /// `part` is `lib` or `include`.

@@ -1,0 +1,15 @@
+# Builds the packages, and writes them to ./dist:
+#
+#   docker build --output dist .
+#
+# BASE is Debian 12 with gcc and Rust 1.95 or newer. ARCH is amd64 or arm64; the default is that of this machine.
+ARG BASE=rust:1.95-bookworm
+
+FROM $BASE AS build
+ARG ARCH
+WORKDIR /overlay
+COPY . .
+RUN cargo xtask package ${ARCH:+--arch $ARCH} && mkdir /dist && cd target/package && cp *.deb *.rpm *.tar.xz /dist
+
+FROM scratch
+COPY --from=build /dist /
