@@ -61,9 +61,16 @@ for network in "${networks[@]}"; do
     done
 done
 
-row='%-16s %-20s %-20s %s\n'
+# Prints the median of a column in Gbit/s.
+rate() {
+    awk -v a="$1" 'NF { print $a / 1e6 }' | sort -g | awk '{ r[NR] = $1 } END { printf "%.3f", (r[int((NR + 1) / 2)] + r[int(NR / 2) + 1]) / 2 }'
+}
+
+row='%-16s %-24s %-24s %s\n'
 # shellcheck disable=SC2059
-table=$(printf "$row" '' "overlay / Docker's" 'overlay / host' "Docker's / host")
+table=$(printf "$row" ratio 'overlay-ebpf / overlay' 'overlay-ebpf / host' 'overlay / host')
+# shellcheck disable=SC2059
+medians=$(printf "$row" Gbit/s overlay-ebpf overlay host)
 for case in 'one TCP stream:--length 1M' '8 TCP streams:--length 1M --parallel 8' '64-byte UDP:--udp --bitrate 0 --length 64'; do
     read -ra options <<<"${case#*:}"
     runs='' rates=()
@@ -77,6 +84,8 @@ for case in 'one TCP stream:--length 1M' '8 TCP streams:--length 1M --parallel 8
     done
     # shellcheck disable=SC2059
     table+=$'\n'$(printf "$row" "${case%%:*}" "$(ratio 3 2 <<<"$runs")" "$(ratio 3 1 <<<"$runs")" "$(ratio 2 1 <<<"$runs")")
+    # shellcheck disable=SC2059
+    medians+=$'\n'$(printf "$row" "${case%%:*}" "$(rate 3 <<<"$runs")" "$(rate 2 <<<"$runs")" "$(rate 1 <<<"$runs")")
 done
-echo "$table"
-echo "ratios of the rates received, round by round: median (least-greatest); more is better"
+printf '%s\n\n%s\n\n' "$table" "$medians"
+echo "overlay is Docker's driver. Ratios compare the received rates round by round: median (least-greatest). More is better."

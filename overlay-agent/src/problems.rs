@@ -81,6 +81,8 @@ pub(crate) struct Problem {
     pub(crate) service: Option<String>,
     pub(crate) detail: String,
     pub(crate) remedy: String,
+    /// Whether it keeps all tasks on this node from starting.
+    pub(crate) stops_tasks: bool,
 }
 
 impl Problem {
@@ -89,6 +91,7 @@ impl Problem {
             service: None,
             detail: detail.into(),
             remedy: remedy.into(),
+            stops_tasks: false,
         }
     }
 
@@ -97,6 +100,14 @@ impl Problem {
         let remedy = error.help.filter(|help| !help.is_empty());
         let remedy = remedy.unwrap_or_else(|| RETRYING.to_owned());
         Self::new(format!("{what}: {}", error.error), remedy)
+    }
+
+    #[must_use]
+    pub(crate) fn stopping_tasks(self) -> Self {
+        Self {
+            stops_tasks: true,
+            ..self
+        }
     }
 
     #[must_use]

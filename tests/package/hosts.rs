@@ -198,7 +198,7 @@ fn a_host_lives_with_the_debian_package_from_its_installation_to_its_purge() {
     hosts.sh(LAST, APT.install);
     hosts.sh(LAST, OFFLOADS_ESP);
     let status = hosts.sh(LAST, "overlay status");
-    assert!(status.contains("not part of a swarm"), "{status}");
+    assert!(status.contains("not part of a cluster"), "{status}");
 
     purge_the_manager(&hosts);
 }

@@ -82,16 +82,16 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Install and enable the plugin through which Docker's swarm uses this agent
+    /// Install and enable the plugin through which Docker Swarm uses this agent
     EnablePlugin,
-    /// Remove the plugin for Docker's swarm, unless a network uses it
+    /// Remove the plugin for Docker Swarm, unless a network uses it
     DisablePlugin,
     /// Remove all endpoints, devices, eBPF programs and files created by the agent
     Uninstall {
-        /// Remove the node even if the swarm loses its last manager or its quorum, and delete a manager's log
+        /// Remove the node even if the cluster loses its last manager or its quorum, and delete a manager's log
         #[arg(short, long, conflicts_with = "keep_data")]
         force: bool,
-        /// Keep the node's data, so that a new agent rejoins the swarm as the same node
+        /// Keep the node's data, so that a new agent rejoins the cluster as the same node
         #[arg(long)]
         keep_data: bool,
     },

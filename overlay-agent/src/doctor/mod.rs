@@ -16,7 +16,7 @@ mod sockets;
 mod subnets;
 mod underlay;
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use cluster::survey;
 use overlay_api::{
@@ -27,10 +27,12 @@ use overlay_api::{
 use overlay_cluster::pki::Validity;
 use overlay_config::DockerSettings;
 use overlay_datapath::{bpf::map_uses, control::Expected};
+use overlay_docker::engine::Engine;
 use overlay_model::{chain, policy::Names};
 use rules::ClusterPorts;
 pub use rules::check_upgrade;
 pub(crate) use rules::{ban, dropping_rule};
+use tokio::time::timeout;
 
 pub(crate) use self::bridge::{SOURCE_CHECK_ADVICE, spoofed_packets};
 use crate::{
@@ -50,6 +52,7 @@ pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
             None => prerequisites(&agent.settings.docker),
         };
         checks.push(host::data_directory(&agent.settings.data_dir));
+        checks.extend(missing_plugin(&agent.settings.docker).await);
         checks.extend(integrations(agent));
         return Ok(checks);
     };
@@ -113,7 +116,7 @@ fn integrations(agent: &Agent) -> Vec<Check> {
         listed.retain(|it| records.engine_error().is_none() || !Kind::OF_DOCKER.contains(&it.kind));
         // The package enables the Docker driver even on hosts without Docker.
         if agent.settings.docker.is_there() {
-            checks.extend(docker(records, &listed));
+            checks.extend(docker(agent, records, &listed));
             checks.extend(half_moved(records));
         }
         checks.extend(docker_records(&records.damaged()));
@@ -187,7 +190,7 @@ fn prerequisites(docker: &DockerSettings) -> Vec<Check> {
 fn no_swarm(remedy: &str) -> Check {
     warn(
         "swarm",
-        "this node is not part of a swarm, so it forwards no traffic",
+        "this node is not part of a cluster, so it forwards no traffic",
         remedy,
     )
 }
@@ -225,14 +228,35 @@ fn metrics(address: Option<SocketAddr>, problem: Option<&str>) -> Option<Check> 
 }
 
 /// Whether Docker can use the networks, and gets all that it asks for.
-fn docker(records: &Records, listed: &[Listed]) -> Option<Check> {
+fn docker(agent: &Agent, records: &Records, listed: &[Listed]) -> Option<Check> {
     if let Some(why) = records.engine_error() {
         let remedy = "start Docker or correct docker.engine; running containers stay connected";
         return Some(warn(problems::DOCKER, why, remedy));
     }
     let is_dockers = |it: &Listed| it.kind == Kind::Driver || Kind::OF_DOCKER.contains(&it.kind);
-    (!listed.iter().any(is_dockers))
-        .then(|| ok(problems::DOCKER, "containers can use the networks"))
+    let detail = match (agent.settings.docker.is_for_swarm, agent.plane().is_ok()) {
+        (true, true) => "containers can use the networks",
+        (true, false) => "the plugin is enabled",
+        (false, true) => "containers can use the networks, except for tasks of Docker Swarm",
+        (false, false) => return None,
+    };
+    (!listed.iter().any(is_dockers)).then(|| ok(problems::DOCKER, detail))
+}
+
+/// For a node outside any cluster: a host of Docker Swarm without the plugin.
+async fn missing_plugin(docker: &DockerSettings) -> Option<Check> {
+    const TIMEOUT: Duration = Duration::from_secs(3);
+    if docker.is_for_swarm || !docker.is_there() {
+        return None;
+    }
+    // Another check reports a Docker that does not answer.
+    let asking = async { Engine::connect(&docker.engine).await?.local_node().await };
+    timeout(TIMEOUT, asking).await.ok()?.ok()?.id?;
+    Some(fail(
+        problems::DOCKER,
+        "this host is in Docker Swarm, but its tasks cannot use this driver yet",
+        "run `overlay-agent enable-plugin`",
+    ))
 }
 
 fn half_moved(records: &Records) -> Option<Check> {

@@ -25,7 +25,10 @@ pub(super) fn check(
     }: Listed,
 ) -> Check {
     let Problem {
-        mut detail, remedy, ..
+        mut detail,
+        remedy,
+        stops_tasks,
+        ..
     } = problem;
     if since.elapsed() >= OLD {
         detail = format!("{detail} (for {})", duration(since.elapsed().as_secs()));
@@ -34,6 +37,7 @@ pub(super) fn check(
         Kind::Path => return fail(PATHS, detail, remedy),
         Kind::DataPlane => return fail("data plane", detail, remedy),
         Kind::Driver => return fail(DOCKER, detail, remedy),
+        Kind::Node if stops_tasks => return fail(DOCKER, detail, remedy),
         Kind::Network | Kind::Service | Kind::Container | Kind::Node => DOCKER,
         Kind::Policy => "policies",
         Kind::Routes => "reply routes",

@@ -81,7 +81,7 @@ fn is_in_use(shared: &Shared, query: &Query, node: &str, steps: &mut Steps) -> b
 }
 
 /// The other node that leases an address. A node that is down has no routes.
-fn lease_holder(shared: &Shared, place: Place) -> Option<String> {
+pub(super) fn lease_holder(shared: &Shared, place: Place) -> Option<String> {
     let zone = shared.names.zone();
     let leases = zone.view().leases_of(place.vni);
     let around = leases.filter(|it| it.block.contains(&place.address));

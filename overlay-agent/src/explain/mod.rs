@@ -80,7 +80,7 @@ fn walk(
     let walked = match (&query.source.endpoint, &query.destination.endpoint) {
         (Some(_), _) => egress::walk(shared, &inspector, &query, &mut steps),
         (None, Some(_)) => ingress::walk(shared, &inspector, &query, &mut steps),
-        (None, None) => return Err(query.not_on_this_node()),
+        (None, None) => return Err(query.not_on_this_node(shared)),
     };
     let arrives = walked.map_err(|error| ApiError::internal(&error))?;
     let explanation = Explanation {

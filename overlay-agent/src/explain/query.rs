@@ -10,7 +10,7 @@ use std::{
 use overlay_api::ApiError;
 use overlay_model::{Attachment, Network, Place, Vni};
 
-use super::{port::Port, steps::Steps};
+use super::{egress::lease_holder, port::Port, steps::Steps};
 use crate::shared::{Ambiguous, Shared};
 
 /// Source or destination of a packet.
@@ -77,12 +77,22 @@ impl Query {
     }
 
     /// The error if neither side is on this node.
-    pub(super) fn not_on_this_node(&self) -> ApiError {
+    pub(super) fn not_on_this_node(&self, shared: &Shared) -> ApiError {
+        let source = Place {
+            address: self.source.address,
+            ..self.target()
+        };
+        let help = match lease_holder(shared, source) {
+            Some(node) => format!("run this command on node {node}, which has {}", self.source),
+            None => {
+                "run this command on the node that hosts the source or the destination".to_owned()
+            }
+        };
         ApiError::bad_request(format!(
             "neither {} nor {} is on this node in network {}",
             self.source, self.destination, self.network.name
         ))
-        .with_help("run this command on the node that hosts the source or the destination")
+        .with_help(help)
     }
 
     /// The destination in its network.

@@ -15,7 +15,7 @@ use overlay_model::{
     Attachment, Claim, ClusterNetwork, ClusterService, NodeId, Place, ServiceId, Vni,
 };
 
-use crate::{agent::Agent, shared::Shared};
+use crate::{agent::Agent, plumbing::DNS_ADDRESSES, shared::Shared};
 
 pub(crate) async fn traffic(agent: &Agent) -> Result<Traffic, ApiError> {
     let swarm = match agent.access() {
@@ -169,7 +169,11 @@ impl Names<'_> {
         let name = |vni, address| {
             let claimed = || Some(&self.swarm.claims.get(&(vni, address))?.1.name);
             let known = names.get(&(vni, address)).copied();
-            known.or_else(claimed).cloned()
+            let is_host = DNS_ADDRESSES.contains(&address);
+            known
+                .or_else(claimed)
+                .cloned()
+                .or_else(|| is_host.then(|| "host".to_owned()))
         };
         let described = talks.iter().map(|talk| Talk {
             network: self.network(talk.vni),

@@ -134,6 +134,13 @@ fn the_script_for_iperf3_prints_its_ratios_and_leaves_nothing() {
         let is_cell = |cell: &[f64]| matches!(cell, [median, least, most] if [least, median, most].is_sorted());
         assert_eq!(ratios.len(), 9, "{table}");
         assert!(ratios.chunks(3).all(is_cell), "{table}");
+        let row = table.lines().rev().find_map(|line| line.strip_prefix(case));
+        let rates: Vec<f64> = row
+            .expect("a row")
+            .split(' ')
+            .flat_map(str::parse)
+            .collect();
+        assert_eq!(rates.len(), 3, "{table}");
     }
     scene.await_success(A, "test -z \"$(docker service ls --quiet)\"");
     for (place, before) in [A, B].into_iter().zip(before) {

@@ -57,7 +57,7 @@ fn the_data_path_the_lock_and_the_end_of_dockers_swarm_are_ours() {
 
     for place in [B, A] {
         scene.sh(place, "docker swarm leave --force");
-        scene.await_success(place, "overlay status | grep 'not part of a swarm'");
+        scene.await_success(place, "overlay status | grep 'not part of a cluster'");
         scene.sh(
             place,
             "docker run --detach --hostname plain --publish 8080:80 box:1",

@@ -10,15 +10,22 @@ const OURS: &str =
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn it_names_the_port_that_it_lacks_and_a_purge_leaves_docker_no_network() {
-    let scene = Scene::installed(&NAMES[..=B]);
+    let scene = Scene::boot(&NAMES[..=B]);
     scene.0.form_docker_swarm().expect("Docker Swarm");
+    let advice = scene.sh(B, "apt-get install --yes /share/overlay.deb 2>&1");
+    assert!(
+        advice.contains("its tasks cannot use this driver yet")
+            && !advice.contains("can use the networks"),
+        "{advice}"
+    );
+    scene.install();
     scene.sh(B, BLOCK);
     scene.sh(
         A,
         "docker network create --driver overlay-ebpf:latest --attachable front",
     );
     let cause = format!("answers at {}:2378", scene.0.address(A));
-    scene.await_success(B, &format!("overlay doctor | grep '{cause}'"));
+    scene.await_success(B, &format!("overlay doctor | grep '^✗.*{cause}'"));
     scene.sh(
         A,
         "docker service create --detach --no-resolve-image --name web --network front --constraint node.hostname==b box:1",

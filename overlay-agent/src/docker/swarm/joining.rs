@@ -71,6 +71,12 @@ pub(in crate::docker) async fn wait(driver: &DockerDriver, network: &str) -> Wai
     Waited::Member
 }
 
+/// Whether a task has waited in vain for this node to join.
+pub(super) fn is_rejecting(driver: &DockerDriver) -> bool {
+    let since = *driver.awaited_since.lock();
+    since.is_some_and(|since| since.elapsed() >= JOIN_TIMEOUT)
+}
+
 /// A manager with an older network is being restored, and `--force-new-cluster` does not wait long for its tasks.
 async fn may_join(driver: &DockerDriver, network: &str) -> Result<bool, EngineError> {
     let engine = Engine::connect(&driver.agent.settings.docker.engine).await?;

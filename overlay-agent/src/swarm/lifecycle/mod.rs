@@ -222,7 +222,7 @@ impl Lifecycle {
         }
         let Some(prepared) = self.setup().resume().await? else {
             let help = how_to_join(&self.context.settings.docker);
-            info!(help, "this node is not part of a swarm yet");
+            info!(help, "this node is not part of a cluster yet");
             return Ok(());
         };
         self.check_docker_node(&prepared.local)?;

@@ -5,7 +5,7 @@ use overlay_api::{
     types::{GetNetwork, ListFlows},
 };
 
-use super::Answer;
+use super::{Answer, Stdout};
 use crate::{format::Format, output, suggestion};
 
 pub(super) async fn flows(
@@ -13,6 +13,7 @@ pub(super) async fn flows(
     network: Option<String>,
     is_suggesting: bool,
     format: &Format,
+    stdout: Stdout,
 ) -> anyhow::Result<Answer> {
     let mut log = client.send(ListFlows {}).await?;
     if let Some(name) = network {
@@ -30,7 +31,11 @@ pub(super) async fn flows(
     }
     let text = if is_suggesting {
         log.warnings.extend(suggestion::warnings(&log));
-        output::list(&suggestion::suggest(&log), format, output::suggestions)?
+        let text = match stdout {
+            Stdout::Terminal => output::stack_files,
+            Stdout::Pipe => output::suggestions,
+        };
+        output::list(&suggestion::suggest(&log), format, text)?
     } else {
         output::rows(&log.flows, format, false)?
     };

@@ -63,7 +63,7 @@ struct List {
     no_trunc: bool,
 }
 
-/// Where standard output goes. Scripts read pipes, so only a terminal gets the short forms of `status` and `doctor`.
+/// Where standard output goes. Scripts read pipes, so their text stays as released, and only a terminal gets clearer forms.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Stdout {
     Terminal,
@@ -100,9 +100,9 @@ pub(super) async fn answer(
             force,
         } => endpoint::detach(client, endpoints, network, force, &format).await?,
         Verb::Endpoint(verb) => endpoints(client, verb, &format, &inspecting).await?,
-        Verb::Network(verb) => network::network(client, verb, &format, &inspecting).await?,
-        Verb::Service(verb) => service::service(client, verb, &format, &inspecting).await?,
-        Verb::Node(verb) => node::node(client, verb, &format, &inspecting).await?,
+        Verb::Network(verb) => network::network(client, verb, &format, &inspecting, stdout).await?,
+        Verb::Service(verb) => service::service(client, verb, &format, &inspecting, stdout).await?,
+        Verb::Node(verb) => node::node(client, verb, &format, &inspecting, stdout).await?,
         Verb::Swarm(verb) => swarm::swarm(client, verb, &format).await?,
         Verb::Status { all } => {
             let status = client.send(GetStatus { verbose: true }).await?;
@@ -145,7 +145,9 @@ pub(super) async fn answer(
                 ..Answer::default()
             }
         }
-        Verb::Flows { network, suggest } => flows::flows(client, network, suggest, &format).await?,
+        Verb::Flows { network, suggest } => {
+            flows::flows(client, network, suggest, &format, stdout).await?
+        }
         Verb::Audit => {
             let report = client.send(Audit {}).await?;
             output::document(&report, &format, output::audit)?.into()
@@ -216,8 +218,12 @@ fn filtered<R: output::Row + Filtered>(
     filter: &[Term<R>],
     list: List,
     format: &Format,
+    stdout: Stdout,
 ) -> Result<String, OutputError> {
     rows.retain(|row| filter::keeps(filter, row));
+    if stdout == Stdout::Terminal && matches!(format, Format::Table) && !list.quiet {
+        return Ok(output::for_terminal(&rows, list.no_trunc));
+    }
     listed(&rows, list, format)
 }
 

@@ -9,7 +9,7 @@ use overlay_api::{
 };
 
 use super::{
-    Answer, List,
+    Answer, List, Stdout,
     each::{each, remove},
     endpoint, filtered,
 };
@@ -20,6 +20,7 @@ pub(super) async fn network(
     verb: NetworkCommand,
     format: &Format,
     inspecting: &Format,
+    stdout: Stdout,
 ) -> anyhow::Result<Answer> {
     if let Some(warning) = verb.warning() {
         consent::ask(warning)?;
@@ -31,7 +32,7 @@ pub(super) async fn network(
             no_trunc,
         } => {
             let networks = client.send(ListNetworks {}).await?;
-            Ok(filtered(networks, &filter, List { quiet, no_trunc }, format)?.into())
+            Ok(filtered(networks, &filter, List { quiet, no_trunc }, format, stdout)?.into())
         }
         NetworkCommand::Inspect { verbose, networks } => {
             let ask = async |name| client.send(GetNetwork { name, verbose }).await;

@@ -7,7 +7,7 @@ use overlay_api::{
 use overlay_model::Role;
 
 use super::{
-    Answer, List,
+    Answer, List, Stdout,
     each::{Answered, each, remove},
     filtered,
 };
@@ -18,6 +18,7 @@ pub(super) async fn node(
     verb: NodeCommand,
     format: &Format,
     inspecting: &Format,
+    stdout: Stdout,
 ) -> anyhow::Result<Answer> {
     match verb {
         NodeCommand::Ls { filter, quiet } => {
@@ -28,7 +29,7 @@ pub(super) async fn node(
             });
             let (warnings, no_trunc) = (warnings.collect(), true);
             Ok(Answer {
-                text: filtered(nodes, &filter, List { quiet, no_trunc }, format)?,
+                text: filtered(nodes, &filter, List { quiet, no_trunc }, format, stdout)?,
                 warnings,
                 ..Answer::default()
             })

@@ -9,7 +9,7 @@ use overlay_api::{
 };
 
 use super::{
-    Answer, List,
+    Answer, List, Stdout,
     each::{each, remove},
     filtered,
 };
@@ -20,6 +20,7 @@ pub(super) async fn service(
     verb: ServiceCommand,
     format: &Format,
     inspecting: &Format,
+    stdout: Stdout,
 ) -> anyhow::Result<Answer> {
     match verb {
         ServiceCommand::Ls {
@@ -31,7 +32,7 @@ pub(super) async fn service(
             let problems = services.iter().flat_map(|service| &service.problems);
             Ok(Answer {
                 warnings: problems.cloned().collect(),
-                text: filtered(services, &filter, List { quiet, no_trunc }, format)?,
+                text: filtered(services, &filter, List { quiet, no_trunc }, format, stdout)?,
                 ..Answer::default()
             })
         }

@@ -97,10 +97,10 @@ pub(super) enum Verb {
     /// Manage services
     #[command(subcommand)]
     Service(ServiceCommand),
-    /// Manage swarm nodes
+    /// Manage cluster nodes
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Manage the swarm
+    /// Manage the cluster
     #[command(subcommand)]
     Swarm(SwarmCommand),
     /// Display the status of the cluster and this node

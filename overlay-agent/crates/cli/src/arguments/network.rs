@@ -101,7 +101,7 @@ pub(crate) struct CreateArguments {
     /// Enable manual container attachment
     #[arg(long)]
     pub(crate) attachable: bool,
-    /// Create the swarm routing-mesh network (one per swarm)
+    /// Create the cluster routing-mesh network (one per cluster)
     #[arg(long)]
     pub(crate) ingress: bool,
     /// Restrict external access to the network
@@ -129,7 +129,7 @@ pub(crate) struct CreateArguments {
         action = ArgAction::Set
     )]
     pub(crate) ipv6: bool,
-    /// Subnet in CIDR format (one per address family) [default: allocated from the swarm's address pools]
+    /// Subnet in CIDR format (one per address family) [default: allocated from the cluster's address pools]
     #[arg(long, value_name = "SUBNET", value_parser = subnet)]
     pub(crate) subnet: Vec<IpNet>,
     /// Allocate container addresses from a sub-range of the subnet

@@ -14,7 +14,7 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
-    /// List nodes in the swarm
+    /// List nodes in the cluster
     #[command(visible_alias = "list")]
     Ls {
         /// Filter by name, id, label, role (worker, manager) or membership (accepted, pending), e.g. "role=manager"
@@ -48,19 +48,19 @@ pub(crate) enum NodeCommand {
     },
     /// Update a node
     Update(NodeUpdateArguments),
-    /// Promote one or more nodes to manager in the swarm
+    /// Promote one or more nodes to manager in the cluster
     Promote {
         /// Node host names or IDs
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Demote one or more nodes from manager in the swarm
+    /// Demote one or more nodes from manager in the cluster
     Demote {
         /// Node host names or IDs
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Remove one or more nodes from the swarm and revoke their certificates and keys
+    /// Remove one or more nodes from the cluster and revoke their certificates and keys
     #[command(visible_alias = "remove")]
     Rm {
         /// Force removal of a node that is still reachable

@@ -24,11 +24,11 @@ const PORT: u16 = 2377;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SwarmCommand {
-    /// Initialize a swarm with this node as its first manager
+    /// Initialize a cluster with this node as its first manager
     Init(InitArguments),
-    /// Back up the swarm state, for recovery if all managers are lost
+    /// Back up the cluster state, for recovery if all managers are lost
     Backup {
-        /// Back up this manager's state even if the swarm has no leader
+        /// Back up this manager's state even if the cluster has no leader
         #[arg(short, long)]
         force: bool,
         /// Overwrite the file if it exists
@@ -38,7 +38,7 @@ pub(crate) enum SwarmCommand {
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Join a swarm as a worker or manager, depending on the token
+    /// Join a cluster as a worker or manager, depending on the token
     Join(JoinArguments),
     /// Change this node's addresses without interrupting its containers
     Relocate {
@@ -48,9 +48,9 @@ pub(crate) enum SwarmCommand {
         #[arg(long, value_name = "HOST:PORT", value_parser = remote)]
         manager: Vec<String>,
     },
-    /// Leave the swarm
+    /// Leave the cluster
     Leave {
-        /// Force this node to leave, even if the swarm loses its last manager or its quorum
+        /// Force this node to leave, even if the cluster loses its last manager or its quorum
         #[arg(short, long)]
         force: bool,
     },
@@ -88,7 +88,7 @@ pub(crate) enum SwarmCommand {
         #[arg(short, long)]
         quiet: bool,
     },
-    /// Update the swarm
+    /// Update the cluster
     #[command(arg_required_else_help = true)]
     Update(SwarmUpdateArguments),
 }
@@ -141,7 +141,7 @@ pub(crate) struct InitArguments {
     /// Force create a new cluster from the current state, with this node as its only manager (after losing quorum)
     #[arg(long)]
     pub(crate) force_new_cluster: bool,
-    /// Restore a swarm that has lost all managers from a backup file, or "-" for standard input; repeat to add a
+    /// Restore a cluster that has lost all managers from a backup file, or "-" for standard input; repeat to add a
     /// worker's sealed backup
     #[arg(
         long,
@@ -215,7 +215,7 @@ pub(crate) struct SwarmUpdateArguments {
     /// Enable or disable manager autolocking (encrypts manager state and requires an unlock key after a restart)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     autolock: Option<bool>,
-    /// Let nodes, roles and availability follow Docker's swarm from now on (run on a manager of both swarms)
+    /// Let nodes, roles and availability follow Docker Swarm from now on (run on a manager of both)
     #[arg(long)]
     follow_docker: bool,
 }

@@ -51,13 +51,13 @@ fn summary(status: &Status) -> String {
             "this manager is locked\n  → run `overlay swarm unlock`\n".to_owned()
         }
         (None, Mode::None) if status.resuming => {
-            "this node has not rejoined its swarm yet\n  → run `overlay doctor` or check \
+            "this node has not rejoined its cluster yet\n  → run `overlay doctor` or check \
              the agent's log\n"
                 .to_owned()
         }
         (None, Mode::None) => match &status.how_to_join {
-            Some(advice) => format!("not part of a swarm: {advice}\n"),
-            None => "not part of a swarm\n".to_owned(),
+            Some(advice) => format!("not part of a cluster: {advice}\n"),
+            None => "not part of a cluster\n".to_owned(),
         },
         (None, Mode::Static | Mode::Swarm) => line(&[
             count(status.peers + 1, "node"),

@@ -24,7 +24,7 @@ pub(super) use backup::{swarm_backed_up, swarm_restored};
 pub(super) use check::{checks, findings};
 pub(super) use event::event;
 pub(super) use explanation::explanation;
-pub(super) use flow::suggestions;
+pub(super) use flow::{stack_files, suggestions};
 pub(super) use headline::headline;
 pub(super) use network::{networks, pruned};
 pub(super) use node::{manager, nodes, state};
@@ -53,6 +53,11 @@ pub(super) enum OutputError {
 /// An object that is one row of a list.
 pub(super) trait Row: Serialize {
     const HEADERS: &'static [&'static str];
+
+    /// The header of a column on a terminal, where scripts do not read it. `None` leaves the column out.
+    fn on_terminal(header: &str) -> Option<&str> {
+        Some(header)
+    }
 
     fn cells(&self, in_full: bool) -> Vec<String>;
 
@@ -113,6 +118,18 @@ pub(super) fn names(names: &[String]) -> String {
 pub(super) fn aligned<R: Row>(rows: &[R], in_full: bool) -> String {
     let cells = rows.iter().map(|row| row.cells(in_full));
     table(R::HEADERS.iter().copied(), cells)
+}
+
+/// The same with the columns [for a terminal](Row::on_terminal).
+pub(super) fn for_terminal<R: Row>(rows: &[R], in_full: bool) -> String {
+    let headers = || R::HEADERS.iter().map(|header| R::on_terminal(header));
+    let cells = rows.iter().map(|row| {
+        let cells = headers().zip(row.cells(in_full));
+        cells
+            .filter_map(|(header, cell)| header.and(Some(cell)))
+            .collect()
+    });
+    table(headers().flatten(), cells)
 }
 
 /// A list: text made by `as_text`, one JSON array, or a line for each object.

@@ -18,6 +18,11 @@ impl Row for NetworkInfo {
         "MTU",
     ];
 
+    /// The driver is always `overlay`, which a reader takes for Docker's.
+    fn on_terminal(header: &str) -> Option<&str> {
+        (header != "DRIVER").then_some(header)
+    }
+
     fn cells(&self, in_full: bool) -> Vec<String> {
         vec![
             joined(self.id.map(|id| short(&id.to_string(), in_full))),

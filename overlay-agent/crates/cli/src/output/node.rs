@@ -16,6 +16,11 @@ impl Row for NodeInfo {
         "ENGINE VERSION",
     ];
 
+    /// The version is the agent's, not Docker's.
+    fn on_terminal(header: &str) -> Option<&str> {
+        Some(header.trim_start_matches("ENGINE "))
+    }
+
     fn cells(&self, in_full: bool) -> Vec<String> {
         let id = self.handle(in_full);
         vec![

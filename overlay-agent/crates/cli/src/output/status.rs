@@ -222,7 +222,7 @@ fn gossip(gossip: &GossipStatus) -> String {
             "Gossip",
             &format!(
                 "{} alive{suspected}, {failed} failed; {} known",
-                count(*alive, "node"),
+                count(*alive, "other node"),
                 count(*claims, "address")
             ),
         ),

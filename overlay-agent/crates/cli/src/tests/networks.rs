@@ -14,7 +14,7 @@ use overlay_api::{
 };
 use serde_json::{Value, json};
 
-use super::{ask, assert_printed, json, refused, text};
+use super::{ask, assert_printed, json, on_terminal, refused, text};
 
 fn knowing(networks: Vec<NetworkInfo>) -> FakeAgent {
     let reply = move |_: ListNetworks| Ok(networks.clone());
@@ -46,6 +46,11 @@ NETWORK ID  NAME  DRIVER   SCOPE  VNI   SUBNETS      MTU
 ";
     assert_printed(&agent, [("network ls", table), ("network ls -q", "blue\n")]).await;
     assert_eq!(json(&agent, "network ls").await[0]["id"], Value::Null);
+    let table = "\
+NETWORK ID  NAME  SCOPE  VNI   SUBNETS      MTU
+-           blue  local  4096  10.1.0.0/24  1450
+";
+    assert_eq!(on_terminal(&agent, "network ls").await, table);
 }
 
 #[tokio::test]

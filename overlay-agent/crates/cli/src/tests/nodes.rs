@@ -11,7 +11,7 @@ use overlay_api::{
 use overlay_model::{MacAddress, Protocol, PublishMode, PublishedPort};
 use serde_json::{Value, json};
 
-use super::{ask, assert_printed, json, replying, text};
+use super::{ask, assert_printed, json, on_terminal, replying, text};
 
 const MISSING: &str = "node nobody not found\n  → `overlay node ls` shows them";
 
@@ -34,6 +34,10 @@ a3d5k8m2p9q1r4s6t7u0v2w4x *  a         Ready   Active        Leader          0.1
 b3d5k8m2p9q1r4s6t7u0v2w4x    b         Ready   Active        Reachable       0.1.0
 c3d5k8m2p9q1r4s6t7u0v2w4x    c         Down    Active                        0.1.0
 ";
+    assert_eq!(
+        on_terminal(&agent, "node ls").await,
+        table.replace("ENGINE ", "")
+    );
     assert_printed(
         &agent,
         [

@@ -121,7 +121,7 @@ Swarm node:     a3d5k8m2p9q1r4s6t7u0v2w4x
 Role:           manager, active, ready
 Manager:        a (192.0.2.1:2377), leader
 Raft log:       index 42; last manager contact 2025-11-22T15:00:00Z
-Gossip:         1 node alive, 1 failed; 7 addresses known
+Gossip:         1 other node alive, 1 failed; 7 addresses known
 Convergence:    0 updates received, 0 queued; 0 recovered in 3 state exchanges
 Dropped:        0 messages rejected, 0 local addresses withdrawn
 
@@ -140,7 +140,7 @@ MAP "
     status["how_to_join"] = json!("create a network");
     let alone = replying::<GetStatus>(status);
     let output = text(&alone, "status").await;
-    let first = "not part of a swarm: create a network\n\n";
+    let first = "not part of a cluster: create a network\n\n";
     assert!(output.starts_with(first), "{output}");
     assert!(output.contains("\nNode:           a\n"), "{output}");
     for absent in ["Endpoints:", "MAP"] {

@@ -194,9 +194,16 @@ pub(super) fn talks(history: &History) -> Panel {
     }
 }
 
-/// An address by its name, where it has one.
+/// An address by its name, where it has one. A task of Docker Swarm is called `SERVICE.SLOT.ID`, and loses its ID.
 fn named(name: Option<&str>, address: IpAddr) -> String {
-    name.map_or_else(|| address.to_string(), plain)
+    const ID_LENGTH: usize = 25;
+    let Some(name) = name else {
+        return address.to_string();
+    };
+    let task = name
+        .rsplit_once('.')
+        .filter(|(_, id)| id.len() == ID_LENGTH);
+    plain(task.map_or(name, |(task, _)| task))
 }
 
 /// A traffic rate, or `?` if the agent does not report traffic.
@@ -228,4 +235,17 @@ fn placeholder<T>(fetched: &Result<T, String>, nothing: &str) -> String {
         .err()
         .cloned()
         .unwrap_or_else(|| nothing.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_is_shown_without_its_id() {
+        let shown = |name| named(Some(name), [10, 0, 1, 2].into());
+
+        assert_eq!(shown("shop_web.2.jufcf8pru639plkpyfnd00w5x"), "shop_web.2");
+        assert_eq!(shown("db.internal"), "db.internal");
+    }
 }

@@ -51,6 +51,7 @@ pub(in crate::docker) use self::{
     invitation::{INVITATIONS, Invitation, Invited},
     store::restore_policy,
 };
+use super::joining;
 use crate::{
     docker::driver::DockerDriver,
     problems::{Kind, Problem},
@@ -222,7 +223,11 @@ impl Membership<'_> {
             Err(_) if !self.driver.agent.is_resuming() => {
                 let failure = self.driver.join_failure.lock().clone();
                 self.problems.push(match failure {
-                    Some(error) => Problem::failed("this node could not join", error),
+                    Some(error) => Problem::failed("this node could not join", error).stopping_tasks(),
+                    None if joining::is_rejecting(self.driver) => Problem::new(
+                        "this node rejects tasks on networks of this driver, because no manager has invited it to the cluster",
+                        "run `overlay doctor` on a manager",
+                    ).stopping_tasks(),
                     None => Problem::new(
                         "this node is in Docker's swarm, but cannot run tasks on networks of this driver yet",
                         "create such a network; if there is one, run `overlay doctor` on a manager",
@@ -248,6 +253,7 @@ impl Membership<'_> {
         }
         let Some(id) = &own.id else {
             *self.driver.join_failure.lock() = None;
+            *self.driver.awaited_since.lock() = None;
             return Ok(None);
         };
         lifecycle.confirm(id).await;
