@@ -47,7 +47,7 @@ shared! {
         /// The [`progress`] of this direction in the lower four bits, and that of the other in the upper four unless it
         /// has an entry.
         pub state: u8,
-        /// `FLOW_` flags in the lower four bits. 0.3.0 leaves any value in the upper four.
+        /// `FLOW_` flags. 0.3.0 leaves any value in the upper four bits.
         pub flags: u8,
         /// The client's port after NAT, in network byte order; 0 if it stays.
         pub client_port: [u8; 2],
@@ -139,7 +139,9 @@ pub const FLOW_THROUGH_HOST: u8 = 4;
 pub const FLOW_OUTSIDE: u8 = 8;
 
 /// [`Flow::flags`]: the entry node has named a task that is gone, and this node has given the TCP connection to another one.
-pub const FLOW_REASSIGNED: u8 = 16;
+/// Its replies pass the entry node, which must learn of that. 0.3.0 may have left the upper bit in any entry, so both bits must be
+/// set, and the entry node only believes a SYN-ACK.
+pub const FLOW_REASSIGNED: u8 = 0x10 | FLOW_THROUGH_ENTRY_NODE;
 
 impl Flow {
     /// Key into `PEER` for a published port's entry: the task's node in a [`FLOW_FORWARD`] entry, the entry node in a

@@ -77,6 +77,12 @@ shop_db:
         expect(from.namespace(), to, port, Outcome::Open);
     }
     assert!(has_line("shop_db shop_api 80 refused") && has_line("shop_api shop_db 80 allowed"));
+    let elsewhere = scene.said(0, &["explain", "backup", "db1"]);
+    let advice = format!(
+        "run this command on node {}, which has",
+        scene.swarm[1].name()
+    );
+    assert!(elsewhere.contains(&advice), "{elsewhere}");
     for (place, sender) in [(0, "api1"), (0, "shop_api"), (1, "shop_api")] {
         let explained = [":80", ":81"]
             .map(|port| scene.said(place, &["explain", sender, &format!("shop_db{port}")]));

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use overlay_common::service::Backend;
+use overlay_common::{
+    flow::{Flow, FlowKey},
+    service::Backend,
+};
 use overlay_tests::interrupt;
 
 use super::{
@@ -247,6 +250,27 @@ fn a_connection_that_another_task_has_taken_outlives_the_task_that_was_named() {
 
         expect(&outcome, Walk::MeshSent);
     }
+}
+
+#[test]
+fn the_flags_that_0_3_0_has_left_mark_no_reply() {
+    let mut fixture = published();
+    fixture.send_as_server();
+    let family = families()[0];
+    fixture.run(
+        FROM_UNDERLAY,
+        &encapsulated(PEER_VTEP, &from_entry_node(&family, TCP, FAR, SYN)),
+    );
+    let all = fixture.flows();
+    let mut flows: HashMap<_, FlowKey, Flow> = fixture.map(abi::map::FLOW);
+    for (key, mut flow) in all {
+        flow.flags |= 0xf0;
+        flows.insert(key, flow, 0).expect("insert");
+    }
+
+    let answered = fixture.run(FROM_CONTAINER, &from_task(&family, TCP, SYN | ACK));
+
+    assert_eq!(decapsulated(&answered)[..2], [2, 0x42]);
 }
 
 #[test]

@@ -9,7 +9,10 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     decision::{mesh::REASSIGNED, protection::Protection, socket::is_same},
-    packet::{header::Ethernet, quote::Quote},
+    packet::{
+        header::{Ethernet, Tcp},
+        quote::Quote,
+    },
 };
 
 use super::{
@@ -41,7 +44,9 @@ pub(super) fn classify(
     }
     if let Some(entry) = lookup_client(origin, &parsed.key, translation) {
         check_encryption(origin, translation.protection)?;
-        if frame.header::<Ethernet>(0)?.destination[0] & REASSIGNED != 0 {
+        if parsed.tcp_flags & Tcp::SYN != 0
+            && frame.header::<Ethernet>(0)?.destination[0] & REASSIGNED != 0
+        {
             entry.set_backend(0);
         }
         fragments::track_request(parsed);

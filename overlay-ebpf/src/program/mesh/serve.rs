@@ -139,8 +139,7 @@ fn select(
             return Ok(());
         }
         // The replies must tell the entry node, or it resets the connection when it hears that its task is gone.
-        flow.flags |=
-            u8::from(key.protocol() == PROTOCOL_TCP) * (FLOW_REASSIGNED | FLOW_THROUGH_ENTRY_NODE);
+        flow.flags |= u8::from(key.protocol() == PROTOCOL_TCP) * FLOW_REASSIGNED;
     }
     if published.is_drained {
         return Err(Reason::NoBackend);

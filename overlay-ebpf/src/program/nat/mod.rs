@@ -87,7 +87,7 @@ impl Translation {
         self.protection = self.protection.or(flow.is_encrypted());
         self.is_through_host = flow.is_through_host();
         self.is_through_entry_node = flow.flags & FLOW_THROUGH_ENTRY_NODE != 0;
-        self.is_reassigned = flow.flags & FLOW_REASSIGNED != 0;
+        self.is_reassigned = flow.flags & FLOW_REASSIGNED == FLOW_REASSIGNED;
         self.reverse_key = flow.reverse_key(key);
     }
 
