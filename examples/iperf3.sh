@@ -41,10 +41,19 @@ measure() {
         awk '/receiver/ { for (i = 2; i <= NF; i++) if ($i == "Kbits/sec") rate = $(i - 1) } END { print rate; exit !(rate > 0) }'
 }
 
+# Reads numbers, and prints their median, the least and the greatest in the format $1.
+summarise() {
+    sort -g | awk -v format="$1" '{ r[NR] = $1 } END { printf format, (r[int((NR + 1) / 2)] + r[int(NR / 2) + 1]) / 2, r[1], r[NR] }'
+}
+
 # Prints the median, the least and the greatest ratio of two columns.
 ratio() {
-    awk -v a="$1" -v b="$2" 'NF { print $a / $b }' | sort -g |
-        awk '{ r[NR] = $1 } END { printf "%.2f (%.2f-%.2f)", (r[int((NR + 1) / 2)] + r[int(NR / 2) + 1]) / 2, r[1], r[NR] }'
+    awk -v a="$1" -v b="$2" 'NF { print $a / $b }' | summarise '%.2f (%.2f-%.2f)'
+}
+
+# Prints the median of a column in Gbit/s.
+rate() {
+    awk -v a="$1" 'NF { print $a / 1e6 }' | summarise %.3f
 }
 
 trap remove EXIT
@@ -60,11 +69,6 @@ for network in "${networks[@]}"; do
         sleep 2
     done
 done
-
-# Prints the median of a column in Gbit/s.
-rate() {
-    awk -v a="$1" 'NF { print $a / 1e6 }' | sort -g | awk '{ r[NR] = $1 } END { printf "%.3f", (r[int((NR + 1) / 2)] + r[int(NR / 2) + 1]) / 2 }'
-}
 
 row='%-16s %-24s %-24s %s\n'
 # shellcheck disable=SC2059

@@ -158,6 +158,16 @@ impl Fixture {
         }
     }
 
+    /// Sets flags of every flow.
+    pub(crate) fn mark_flows(&mut self, flags: u8) {
+        let all = self.flows();
+        let mut flows: HashMap<_, FlowKey, Flow> = self.map(abi::map::FLOW);
+        for (key, mut flow) in all {
+            flow.flags |= flags;
+            flows.insert(key, flow, 0).expect("insert");
+        }
+    }
+
     /// What `FLOW` holds.
     pub(crate) fn flows(&mut self) -> BTreeMap<FlowKey, Flow> {
         let flows: HashMap<&mut MapData, FlowKey, Flow> = self.map(abi::map::FLOW);

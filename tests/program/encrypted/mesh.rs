@@ -2,10 +2,9 @@
 
 use std::net::IpAddr;
 
-use aya::maps::MapData;
 use overlay_common::{
     abi::program::{FROM_CONTAINER, FROM_UNDERLAY},
-    flow::{FLOW_ENCRYPTED, Flow, FlowKey},
+    flow::FLOW_ENCRYPTED,
     service::PORT_ENCRYPTED,
 };
 
@@ -30,16 +29,6 @@ fn published() -> Fixture {
     let mut fixture = crate::published::published();
     fixture.mark_ports(PORT_ENCRYPTED);
     fixture
-}
-
-/// Marks every flow as one of an encrypted port.
-fn encrypt_flows(fixture: &mut Fixture) {
-    let mut flows: HashMap<&mut MapData, FlowKey, Flow> = fixture.map(abi::map::FLOW);
-    let all: Vec<(FlowKey, Flow)> = flows.iter().map(|entry| entry.expect("a flow")).collect();
-    for (key, mut flow) in all {
-        flow.flags |= FLOW_ENCRYPTED;
-        flows.insert(key, flow, 0).expect("insert");
-    }
 }
 
 #[test]
@@ -95,7 +84,7 @@ fn delivered() -> (Fixture, Family) {
 #[test]
 fn a_tasks_answers_go_back_to_the_entry_node_encrypted() {
     let (mut fixture, family) = delivered();
-    encrypt_flows(&mut fixture);
+    fixture.mark_flows(FLOW_ENCRYPTED);
 
     let packet = from_task(&family, TCP, SYN | ACK);
     let (outcome, mark) = fixture.run_marked(FROM_CONTAINER, &packet, 0);

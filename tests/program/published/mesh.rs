@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use overlay_common::{
-    flow::{Flow, FlowKey},
-    service::Backend,
-};
+use overlay_common::service::Backend;
 use overlay_tests::interrupt;
 
 use super::{
@@ -261,12 +258,7 @@ fn the_flags_that_0_3_0_has_left_mark_no_reply() {
         FROM_UNDERLAY,
         &encapsulated(PEER_VTEP, &from_entry_node(&family, TCP, FAR, SYN)),
     );
-    let all = fixture.flows();
-    let mut flows: HashMap<_, FlowKey, Flow> = fixture.map(abi::map::FLOW);
-    for (key, mut flow) in all {
-        flow.flags |= 0xf0;
-        flows.insert(key, flow, 0).expect("insert");
-    }
+    fixture.mark_flows(0xf0);
 
     let answered = fixture.run(FROM_CONTAINER, &from_task(&family, TCP, SYN | ACK));
 
