@@ -63,7 +63,7 @@ struct List {
     no_trunc: bool,
 }
 
-/// Where standard output goes. Scripts read pipes, so their text stays as released, and only a terminal gets clearer forms.
+/// Where standard output goes. Scripts read pipes, so those keep their keys and columns; only a terminal gets clearer forms.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Stdout {
     Terminal,
