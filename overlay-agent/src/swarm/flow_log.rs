@@ -13,9 +13,9 @@ use overlay_api::{
 };
 use overlay_datapath::{
     bpf::{Judgement, LoggedEnd, LoggedFlow, logged_flows},
-    control::policy::Counterpart,
+    control::policy::{Counterpart, Subject},
 };
-use overlay_model::{Member, Place, policy::Names};
+use overlay_model::{Member, Place, policy::Names, rule::Ports};
 use serde::{Deserialize, Serialize};
 use tokio::task;
 
@@ -67,15 +67,38 @@ pub(super) async fn of_node(plane: &Plane) -> Result<NodeLog, ApiError> {
     let mut logged = read.map_err(|error| ApiError::internal(&error))?;
     logged.sort_by_key(|flow| flow.age);
     let omitted = logged.split_off(logged.len().min(MAX_FLOWS)).len();
-    let name = move |owner: &mut Owner| NodeLog {
-        flows: logged
-            .iter()
-            .filter_map(|flow| named(owner, flow))
-            .collect(),
-        omitted,
-        ..observed(owner)
+    let name = move |owner: &mut Owner| {
+        let published = published_targets(owner);
+        // Like other clients of published ports, the host needs no rule there.
+        let is_client = |flow: &FlowInfo| {
+            let targets = published.get(&(flow.network.clone(), flow.destination.clone()));
+            flow.source.kind == PartyKind::Host
+                && targets.is_some_and(|it| it.iter().any(|ports| ports.contain(flow.port)))
+        };
+        NodeLog {
+            flows: logged
+                .iter()
+                .filter_map(|flow| named(owner, flow))
+                .filter(|(flow, _)| !is_client(flow))
+                .collect(),
+            omitted,
+            ..observed(owner)
+        }
     };
     Ok(owner::call(&plane.commands, name).await?)
+}
+
+/// By network and party.
+fn published_targets(owner: &Owner) -> BTreeMap<(String, FlowParty), Vec<Ports>> {
+    let directory = owner.shared().directory();
+    let targets = directory.iter().filter_map(|endpoint| {
+        let targets = Subject::new(endpoint, None).published_targets().collect();
+        Some((
+            (endpoint.network.clone(), party(&endpoint.names()?)),
+            targets,
+        ))
+    });
+    targets.collect()
 }
 
 fn observed(owner: &Owner) -> NodeLog {

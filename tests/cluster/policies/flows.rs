@@ -9,7 +9,7 @@ use super::{
 fn the_suggested_labels_allow_what_the_audit_has_seen_and_nothing_else() {
     let scene = Scene::new(&[]);
     let vip = scene.service("shop_db", &[])[0];
-    scene.service("shop_api", &[]);
+    scene.service("shop_api", &["--publish=8080:80"]);
     let db = scene.member(1, "db1", &["--service=shop_db"]);
     let api = scene.member(0, "api1", &["--service=shop_api"]);
     let backup = scene.member(1, "backup", &[]);
@@ -18,6 +18,28 @@ fn the_suggested_labels_allow_what_the_audit_has_seen_and_nothing_else() {
         (&api, address(PUBLIC), Port::Udp(80)),
         (&backup, db.v4(), Port::Icmp),
     ];
+    // A published port needs no rule.
+    let clients = [
+        scene.outside(),
+        scene.swarm[0].namespace(),
+        scene.swarm[1].namespace(),
+    ];
+    let use_all = || {
+        for client in clients {
+            for to in [scene.node(0), scene.node(1)] {
+                expect(client, to, Port::Tcp(8080), Outcome::Open);
+            }
+        }
+        expect(
+            clients[1],
+            address("127.0.0.1"),
+            Port::Tcp(8080),
+            Outcome::Open,
+        );
+        for (from, to, port) in used {
+            expect(from.namespace(), to, port, Outcome::Open);
+        }
+    };
     let suggestion = "backup:
   overlay.allow-from: \"none\"
   overlay.allow-to: \"shop_db:icmp\"
@@ -31,9 +53,7 @@ shop_db:
 
     scene.overlay(0, &["network", "update", "--opt=policy=audit", BLUE]);
     eventually("the labels", || {
-        for (from, to, port) in used {
-            expect(from.namespace(), to, port, Outcome::Open);
-        }
+        use_all();
         scene.overlay(1, &["flows", "--suggest"]) == suggestion
     });
     for party in scene.swarm[0]
@@ -73,10 +93,12 @@ shop_db:
 
     expect(api.namespace(), db.v4(), Port::Tcp(81), Outcome::Refused);
     expect(db.namespace(), api.v4(), Port::Tcp(80), Outcome::Refused);
-    for (from, to, port) in used {
-        expect(from.namespace(), to, port, Outcome::Open);
-    }
+    use_all();
     assert!(has_line("shop_db shop_api 80 refused") && has_line("shop_api shop_db 80 allowed"));
+    explain_names_the_rules(&scene);
+}
+
+fn explain_names_the_rules(scene: &Scene) {
     let elsewhere = scene.said(0, &["explain", "backup", "db1"]);
     let advice = format!(
         "run this command on node {}, which has",

@@ -124,6 +124,16 @@ impl Subject {
         self.has_policy() && self.own.origin == Origin::Pending
     }
 
+    /// The ports to which its own published ports and those of its service lead.
+    pub fn published_targets(&self) -> impl Iterator<Item = Ports> {
+        let of_service = self
+            .own
+            .service
+            .iter()
+            .flat_map(|service| &service.published);
+        of_service.chain(&self.published).copied()
+    }
+
     /// The lists of the network and those of the endpoint. A side without any restricts nothing. Of `allow-from`, one side
     /// must allow a connection; of `allow-to`, both.
     pub fn sides(&self, direction: Direction) -> [Vec<SourcedList>; 2] {
@@ -135,8 +145,7 @@ impl Subject {
         let network = Vec::from_iter(read(Source::Network, &self.network));
         let mut own = Vec::from_iter(service.and_then(|it| read(Source::Service, &it.rules)));
         own.extend(read(Source::Container, &self.own.rules));
-        let published = service.into_iter().flat_map(|service| &service.published);
-        let published = published.chain(&self.published).map(|&ports| Rule {
+        let published = self.published_targets().map(|ports| Rule {
             peer: Peer::Host,
             ports,
         });
