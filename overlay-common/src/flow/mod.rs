@@ -30,8 +30,8 @@ shared! {
         /// The client's address after NAT; `::` without SNAT. A client needs SNAT if it is the task itself, or if it is outside
         /// and has an address of the task's network.
         pub client_address: Address,
-        /// Key into `BACKEND`; 0 if only the client's port changes, or if the entry node has chosen another task than this
-        /// node's ring.
+        /// Key into `BACKEND`. 0 if only the client's port changes, or if the entry node and the task's node have chosen
+        /// different tasks, as with [`FLOW_REASSIGNED`].
         pub backend: u32,
         pub service: u32,
         /// The network of the rewritten packet; 0: outside.
