@@ -2,12 +2,16 @@
 
 use std::{fs, path::Path};
 
-use overlay_tests::debian::join_command;
+use overlay_tests::{debian::join_command, interrupt, process};
 
-use super::{A, AGREED, B, Scene};
+use super::{A, AGREED, B, CLIENT, Scene, named};
 
 /// The images that the examples name. All stand for the image of the tests.
-const IMAGES: &str = "for image in nginx redis postgres; do docker tag box:1 $image:alpine; done; docker tag box:1 traefik:v3.7";
+const IMAGES: &str = "for image in nginx redis postgres; do docker tag box:1 $image:alpine; done";
+
+/// Makes an image of the real Traefik.
+const TRAEFIK: &str = "id=$(docker create box:1); docker cp /share/traefik $id:/traefik
+    docker commit --change 'ENTRYPOINT [\"/traefik\"]' --change 'CMD [\"version\"]' $id traefik:v3.7; docker rm $id";
 
 /// A file of the repository.
 pub(super) struct Document(pub(super) String);
@@ -28,6 +32,12 @@ impl Document {
             );
         }
         example
+    }
+
+    /// Its first block of YAML.
+    fn yaml(&self) -> &str {
+        let (_, rest) = self.0.split_once("```yaml\n").expect("a block");
+        rest.split_once("```").expect("its end").0
     }
 
     /// A script for a command that stands in the document.
@@ -88,13 +98,61 @@ fn the_stacks_run_in_dockers_swarm() {
 
     scene.sh(A, "docker stack rm shop");
     scene.await_absence(A, "docker network ls", "shop_");
-    // The tests' image does not understand Traefik's arguments. The stack is only needed for its network.
-    let proxy = Document::example(&scene, "proxy.yaml");
+
+    let project = Document::read("docs/docker.md");
+    let up = "docker compose --file - --project-name demo up --detach";
+    scene.sh(A, &format!("{up} <<'END'\n{}END", project.yaml()));
+    await_port(&scene, A);
+    scene.sh(A, "overlay endpoint ls | grep demo_default");
+}
+
+#[test]
+#[ignore = "`cargo xtask test package` makes the package"]
+fn traefik_serves_a_stack_and_sees_its_clients() {
+    let scene = downloaded();
+    scene.0.form_docker_swarm().expect("a swarm");
+    scene.install();
+    scene
+        .0
+        .share(&named("OVERLAY_TRAEFIK"), "traefik")
+        .expect("a copy");
+    println!(
+        "note: {}",
+        scene.sh(
+            A,
+            "echo Traefik $(/share/traefik version | grep -o '[0-9][0-9.]*' | head -1)"
+        )
+    );
+    scene.sh(A, TRAEFIK);
+    let guide = Document::read("docs/proxy.md");
+    let await_status = |place: usize, host: &str, status: &str| {
+        let mut curl = scene.client().command("curl");
+        curl.args(["--silent", "--max-time", "3"])
+            .args(["--output", "/dev/null", "--write-out", "%{http_code}"])
+            .args(["--header", &format!("Host: {host}")])
+            .arg(format!("http://{}", scene.0.address(place)));
+        interrupt::eventually(AGREED, format!("{status} for {host}"), || {
+            process::capture(&mut curl).is_ok_and(|it| it.stdout == status)
+        });
+    };
+
+    Document::example(&scene, "proxy.yaml");
     scene.sh(
         A,
-        &proxy.says("docker stack deploy --compose-file proxy.yaml proxy"),
+        &guide.says("docker stack deploy --compose-file proxy.yaml proxy"),
     );
-    scene.sh(A, "docker service rm proxy_traefik");
+    scene.sh(
+        A,
+        &format!(
+            "docker stack deploy --compose-file - app <<'END'\n{}END",
+            guide.yaml()
+        ),
+    );
+    for place in [A, B] {
+        await_status(place, "app.example.com", "200");
+    }
+
+    // The other guide's example runs beside it.
     let policies = Document::example(&scene, "policies.yaml");
     scene.sh(
         A,
@@ -102,6 +160,30 @@ fn the_stacks_run_in_dockers_swarm() {
     );
     scene.await_success(A, "test $(docker stack services shop | grep -c 1/1) = 3");
     scene.await_success(A, "overlay doctor >&2");
+
+    // Traefik now logs its clients, and serves containers, too.
+    scene.sh(A, "cd /root; sed -i 's/.*swarm.network=public/&\\n      - --accesslog\\n      - --providers.docker.exposedbydefault=false/' proxy.yaml
+        docker stack deploy --compose-file proxy.yaml proxy");
+    for (name, port) in [
+        ("bare", ""),
+        (
+            "told",
+            "--label traefik.http.services.told.loadbalancer.server.port=80",
+        ),
+    ] {
+        scene.sh(A, &format!(
+            "docker run --detach --name {name} --network public --expose 80 --label traefik.enable=true \
+            --label 'traefik.http.routers.{name}.rule=Host(`{name}`)' {port} box:1"
+        ));
+    }
+    await_status(B, "told", "200");
+    await_status(B, "bare", "404");
+    let log = "docker logs $(docker ps --quiet --latest --filter name=proxy_traefik) 2>&1";
+    scene.await_success(A, &format!("{log} | grep '^{CLIENT} '"));
+    scene.await_success(A, &format!("{log} | grep bare | grep 'port is missing'"));
+    let warnings = "overlay doctor | grep 'port is missing'";
+    scene.await_success(A, &format!("{warnings} | grep bare"));
+    assert!(!scene.sh(A, warnings).contains("told"));
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod record;
 mod repetitions;
 mod report;
 mod suite;
+mod traefik;
 mod upgrade;
 
 use std::{collections::BTreeSet, env, path::Path, process::ExitCode};

@@ -10,7 +10,7 @@ use overlay_tests::{
 
 use super::{
     guests::{self, ENCRYPTED, Guest},
-    upgrade,
+    traefik, upgrade,
 };
 use crate::{
     architecture::Architecture,
@@ -244,6 +244,7 @@ impl fmt::Display for Suite {
 /// The packages of this release and of the release `from`, and hosts for them.
 fn packaged(from: &str, tooling: &ToolOptions) -> Result<Vec<(&'static str, PathBuf)>> {
     packages::ensure(&["lintian", "rpmlint"], tooling.install())?;
+    let traefik = traefik::program(tooling.install())?;
     let programs = Programs::build(Architecture::of_this_machine()?, tooling)?;
     let (packages, archive) = package::make(&programs, tooling)?;
     let former = upgrade::packages(from, tooling)?;
@@ -252,6 +253,7 @@ fn packaged(from: &str, tooling: &ToolOptions) -> Result<Vec<(&'static str, Path
         ("OVERLAY_PACKAGE", packages.deb),
         ("OVERLAY_RPM", packages.rpm),
         ("OVERLAY_ARCHIVE", archive),
+        (traefik::VARIABLE, traefik),
         ("OVERLAY_FORMER_PACKAGE", former.deb),
         ("OVERLAY_FORMER_RPM", former.rpm),
         ("OVERLAY_PLUGIN", upgrade::plugin(from, tooling)?),
