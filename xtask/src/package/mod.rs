@@ -98,6 +98,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
 /// Makes both packages, and the archive to unpack in `/`.
 pub(crate) fn make(programs: &Programs, tooling: &ToolOptions) -> Result<(Packages, PathBuf)> {
+    packages::ensure(&["xz-utils"], tooling.install())?;
     if !programs.architecture.is_this_machine() {
         packages::ensure(&["qemu-user"], tooling.install())?;
     }
