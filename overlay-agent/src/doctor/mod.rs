@@ -190,7 +190,7 @@ fn prerequisites(docker: &DockerSettings) -> Vec<Check> {
 fn no_swarm(remedy: &str) -> Check {
     warn(
         "swarm",
-        "this node is not part of a cluster, so it forwards no traffic",
+        "this node is not part of a cluster, so it has no networks of this driver yet",
         remedy,
     )
 }

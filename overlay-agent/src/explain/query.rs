@@ -282,8 +282,13 @@ fn find_network(
     }
     .map(|known| known.network.clone())
     .ok_or_else(|| {
-        ApiError::bad_request("could not determine which network to use")
-            .with_help("specify one with --network")
+        let candidates = common.iter().filter_map(|vni| desired.network_by_vni(*vni));
+        let names: Vec<&str> = candidates.map(|it| it.network.name.as_str()).collect();
+        let help = match names.as_slice() {
+            [] => "specify one with --network".to_owned(),
+            names => format!("specify one with --network: {}", names.join(", ")),
+        };
+        ApiError::bad_request("could not determine which network to use").with_help(help)
     })
 }
 

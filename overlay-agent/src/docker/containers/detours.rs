@@ -97,7 +97,7 @@ impl Detours {
                     container.name,
                     networks.added().join(", ")
                 ),
-                "remove it from these networks, or give them this driver",
+                "its rules, also those of a shared network, only cover networks of this driver; move the others over (see docs/migration.md)",
             )
         });
         driver

@@ -502,7 +502,7 @@ fn the_node_has_not_joined_or_rejoined() {
     assert_eq!(
         text(&[crate::doctor::no_swarm("join one")]),
         "\
-! swarm: this node is not part of a cluster, so it forwards no traffic
+! swarm: this node is not part of a cluster, so it has no networks of this driver yet
   → join one
 "
     );

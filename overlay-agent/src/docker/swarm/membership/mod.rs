@@ -229,7 +229,7 @@ impl Membership<'_> {
                         "run `overlay doctor` on a manager",
                     ).stopping_tasks(),
                     None => Problem::new(
-                        "this node is in Docker's swarm, but cannot run tasks on networks of this driver yet",
+                        "this node has not joined yet; it does so once Docker Swarm has a network of this driver",
                         "create such a network; if there is one, run `overlay doctor` on a manager",
                     ),
                 });
