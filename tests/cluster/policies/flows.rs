@@ -25,6 +25,7 @@ fn the_suggested_labels_allow_what_the_audit_has_seen_and_nothing_else() {
         scene.swarm[1].namespace(),
     ];
     let use_all = || {
+        api.servers.clear();
         for client in clients {
             for to in [scene.node(0), scene.node(1)] {
                 expect(client, to, Port::Tcp(8080), Outcome::Open);

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use overlay_tests::{debian::join_command, interrupt, process};
 
-use super::{A, AGREED, B, CLIENT, Scene, named};
+use super::{A, AGREED, B, CLIENT, Scene, manual::swarm_with_the_plugin, named};
 
 /// The images that the examples name. All stand for the image of the tests.
 const IMAGES: &str = "for image in nginx redis postgres; do docker tag box:1 $image:alpine; done";
@@ -109,9 +109,7 @@ fn the_stacks_run_in_dockers_swarm() {
 #[test]
 #[ignore = "`cargo xtask test package` makes the package"]
 fn traefik_serves_a_stack_and_sees_its_clients() {
-    let scene = downloaded();
-    scene.0.form_docker_swarm().expect("a swarm");
-    scene.install();
+    let scene = swarm_with_the_plugin();
     scene
         .0
         .share(&named("OVERLAY_TRAEFIK"), "traefik")

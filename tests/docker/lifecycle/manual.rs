@@ -99,7 +99,7 @@ fn swarm() -> Scene {
     scene
 }
 
-fn swarm_with_the_plugin() -> Scene {
+pub(super) fn swarm_with_the_plugin() -> Scene {
     let scene = swarm();
     scene.install();
     scene
