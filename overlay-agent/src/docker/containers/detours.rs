@@ -97,7 +97,7 @@ impl Detours {
                     container.name,
                     networks.added().join(", ")
                 ),
-                "its rules, also those of a shared network, only cover networks of this driver; move the others over (see docs/migration.md)",
+                "its rules, also those of a shared network, only cover networks of this driver; disconnect it from the others, or move them over (see docs/migration.md)",
             )
         });
         driver
