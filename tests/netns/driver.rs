@@ -1,11 +1,14 @@
 //! The XDP program in the driver of the underlay device: attached according to the configuration, restored after its
 //! loss, and removed. `tests/services` tests what it does.
 
-use std::fs;
+use std::{fs, time::Duration};
 
-use overlay_tests::{Host, Pair, cluster, static_config::Attach, traffic::Exchange};
+use overlay_tests::{Host, Pair, cluster, eventually, static_config::Attach, traffic::Exchange};
 
 use crate::pinned::{self, Pinned};
+
+/// Far below the audit interval.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether the driver of a host's underlay device runs a program.
 fn is_attached(host: &Host) -> bool {
@@ -69,7 +72,8 @@ fn an_audit_attaches_it_again() {
 
     for injure in faults {
         injure();
-        assert!(!is_attached(&pair.a));
+        // The kernel releases a link in the background when its pin is removed.
+        eventually(TIMEOUT, "is detached", || !is_attached(&pair.a));
         let report = pair.a.overlay_json(&["audit"]).expect("audited");
 
         let repaired = report["repaired"].as_array().map(Vec::len);
