@@ -11,13 +11,16 @@ use roxmltree::{Document, Node};
 /// Begins the lines in a test's output that are shown although it has passed.
 const NOTE: &str = "note: ";
 
+/// How many lines of a failure's message are repeated, and how many characters of each.
+const EXCERPT: (usize, usize) = (4, 500);
+
 #[derive(Debug, Default)]
 pub(super) struct Report {
     /// The number of tests and the sum of their seconds, by test program. The crates' own tests count as `unit`.
     programs: BTreeMap<String, (usize, f64)>,
     names: Vec<String>,
     notes: BTreeSet<String>,
-    /// The full name of each test that has failed, and how.
+    /// The full name of each test that has failed, how, and the beginning of its message.
     failures: Vec<String>,
 }
 
@@ -49,8 +52,10 @@ impl Report {
             match part.tag_name().name() {
                 _ if is_failure(part) => {
                     let kind = part.attribute("type").unwrap_or("failure");
-                    self.failures
-                        .push(format!("{binary} {} ({kind})", attribute("name")?));
+                    let mut lines = vec![format!("{binary} {} ({kind})", attribute("name")?)];
+                    let message = part.text().unwrap_or_default().lines().take(EXCERPT.0);
+                    lines.extend(message.map(|line| line.chars().take(EXCERPT.1).collect()));
+                    self.failures.push(lines.join("\n    "));
                 }
                 "system-out" if !test.children().any(is_failure) => {
                     let lines = part.text().unwrap_or_default().lines();
@@ -111,7 +116,11 @@ mod tests {
 other</system-out></testcase>
             </testsuite>
             <testsuite name="overlay-tests::netns">
-                <testcase name="c::d" classname="overlay-tests::netns" time="240.1"><failure type="test timeout"/></testcase>
+                <testcase name="c::d" classname="overlay-tests::netns" time="240.1"><failure type="test failure">1
+2
+3
+4
+5</failure></testcase>
             </testsuite>
         </testsuites>"#;
 
@@ -122,7 +131,7 @@ other</system-out></testcase>
             "netns             1 tests    240 s\n\
              unit              2 tests      1 s\n\
              note: once\n\
-             failed: overlay-tests::netns c::d (test timeout)\n\
+             failed: overlay-tests::netns c::d (test failure)\n    1\n    2\n    3\n    4\n\
              2 passed, 1 failed"
         );
     }
