@@ -75,7 +75,9 @@ pub(super) fn each_pair(scene: &Scene, tasks: &[Task], script: &str) -> Result<S
     tasks.iter().map(run).collect()
 }
 
-pub(super) const REACHES: &str = "curl --silent --show-error --max-time 1 $address | grep -q $name";
+/// The kernel accepts a connection at once, unless a packet is lost. The task may have to wait for a processor.
+pub(super) const REACHES: &str =
+    "curl --silent --show-error --connect-timeout 1 --max-time 10 $address | grep -q $name";
 
 fn docker_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
     each_pair(
@@ -102,7 +104,8 @@ fn ours_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
     let count = tasks.len();
     let names = format!(
         "found=$(getent ahostsv4 tasks.ours | grep STREAM); echo \"tasks.ours: $found\" >&2
-        grep -qw $address <<<$found; test $(wc -l <<<$found) = {count}; curl --silent --show-error --max-time 1 ours"
+        grep -qw $address <<<$found; test $(wc -l <<<$found) = {count}
+        curl --silent --show-error --connect-timeout 1 --max-time 10 ours"
     );
     each_pair(scene, &tasks, &names)?;
     for &host in hosts.iter().filter(|_| stack == "old") {
@@ -115,19 +118,23 @@ fn ours_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
     Ok(())
 }
 
-/// The tasks of a service that Docker had given up, and that answer at its names or at the published port.
+/// The containers of the stack `old` whose tasks Docker has given up.
+fn given_up(scene: &Scene, manager: usize) -> Result<String> {
+    scene.0[manager].sh(
+        "tasks=$(docker service ps --quiet --filter desired-state=shutdown old_docker old_ours)
+        for task in $tasks; do
+            docker inspect --format '{{with .Status.ContainerStatus}}{{.ContainerID}}{{end}}' $task || true
+        done | cut -c-12",
+    )
+}
+
+/// Those of the containers `given_up` that answer at a service's names or at its published port.
 fn given_up_answers(
     scene: &Scene,
-    manager: usize,
+    given_up: &str,
     hosts: &[usize],
     service: &str,
 ) -> Result<BTreeSet<String>> {
-    let given_up = scene.0[manager].sh(&format!(
-        "tasks=$(docker service ps --quiet --filter desired-state=shutdown {service})
-        for task in $tasks; do
-            docker inspect --format '{{{{with .Status.ContainerStatus}}}}{{{{.ContainerID}}}}{{{{end}}}}' $task || true
-        done | cut -c-12"
-    ))?;
     let ask = format!(
         "for to in $(getent ahostsv4 tasks.{service} | grep STREAM | cut -d\" \" -f1) {service} {service} {service}; do
             curl --silent --max-time 1 $to || true
@@ -144,19 +151,19 @@ fn given_up_answers(
     Ok(given_up.map(str::to_owned).collect())
 }
 
-/// Ours is asked last, so it has no less time than Docker's driver.
+/// Both drivers are asked for tasks that were given up before, and ours last. So it has no less time than Docker's.
 pub(super) fn only_running_tasks_answer(scene: &Scene, manager: usize, hosts: &[usize]) {
-    let ask = |service| {
-        let mut answers = Ok(BTreeSet::new());
-        // Docker may still be replacing the tasks that ask.
-        let is_known = || {
-            answers = given_up_answers(scene, manager, hosts, service);
-            answers.is_ok()
-        };
-        interrupt::wait_until(PATIENCE, is_known).expect("no interruption");
-        answers.expect("answers")
+    let mut answers = Ok(Default::default());
+    // Docker may still be replacing the tasks that ask.
+    let is_known = || {
+        answers = given_up(scene, manager).and_then(|given_up| {
+            let ask = |service| given_up_answers(scene, &given_up, hosts, service);
+            Ok((ask("old_docker")?, ask("old_ours")?))
+        });
+        answers.is_ok()
     };
-    let (docker, ours) = (ask("old_docker"), ask("old_ours"));
+    interrupt::wait_until(PATIENCE, is_known).expect("no interruption");
+    let (docker, ours) = answers.expect("answers");
     assert!(
         ours.is_empty() || !docker.is_empty(),
         "tasks answer that Docker has given up: {ours:?}\n{}",
@@ -171,7 +178,12 @@ pub(super) fn judge(scene: &Scene, hosts: &[usize], stacks: &[String]) -> Durati
     let (mut began, mut has_restarted, mut delay) = (Instant::now(), false, Duration::ZERO);
     while !pending.is_empty() {
         pending.retain_mut(|(stack, since)| {
-            let docker = since.map_or_else(|| docker_works(scene, hosts, stack), |_| Ok(()));
+            // Docker may have stopped the tasks of both drivers since its own worked.
+            let docker = match since {
+                Some(since) if since.elapsed() < LIMIT && *since > began => Ok(()),
+                Some(_) | None => docker_works(scene, hosts, stack),
+            };
+            since.take_if(|since| docker.is_err() || *since < began);
             let asked = Instant::now();
             let ours = ours_works(scene, hosts, stack);
             if let Err(error) = docker {
