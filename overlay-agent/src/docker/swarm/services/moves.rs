@@ -1,4 +1,4 @@
-//! What goes wrong unnoticed when stacks move between Docker's overlay driver and this one. Pure.
+//! What goes wrong unnoticed when stacks move from one network to another. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,6 +44,7 @@ pub(super) fn problems(survey: &Survey, view: &ClusterView) -> Vec<Problem> {
         let names = names.into_iter().flatten();
         let found = names.filter_map(|name| astray(service, name, &networks, &holders));
         let found = found.chain(unencrypted(survey, service, &networks, view));
+        let found = found.chain(bypassed(survey, service, &networks, view));
         problems.extend(found.map(|problem| problem.of_service(&service.name)));
     }
     problems
@@ -126,4 +127,37 @@ fn unencrypted(
             format!("if {new} replaces it, use a network with `--opt encrypted` instead"),
         ))
     })
+}
+
+/// Whether names lead to an unencrypted network of this driver, although an encrypted one has the same services.
+fn bypassed(
+    survey: &Survey,
+    service: &EngineService,
+    networks: &[Network<'_>],
+    view: &ClusterView,
+) -> Option<Problem> {
+    let ours = survey.resolve(service.networks.keys(), view);
+    let is_encrypted = |id: &str| Some(ours.iter().find(|(it, _)| **it == id)?.1.encrypted);
+    let (plain, encrypted) = networks
+        .iter()
+        .enumerate()
+        .find_map(|(place, (id, plain))| {
+            let is_twin = |other: &str| {
+                let mut services = survey.services.objects.iter().map(|it| &it.networks);
+                services.all(|it| it.contains_key(*id) == it.contains_key(other))
+            };
+            if is_encrypted(id)? {
+                return None;
+            }
+            let mut later = networks.iter().skip(place);
+            let (_, encrypted) =
+                later.find(|(it, _)| is_encrypted(it) == Some(true) && is_twin(it))?;
+            Some((&plain.name, &encrypted.name))
+        })?;
+    Some(Problem::new(
+        format!(
+            "its names lead to the unencrypted network {plain}, although {encrypted} is encrypted and has the same services"
+        ),
+        format!("take these services off {plain}"),
+    ))
 }

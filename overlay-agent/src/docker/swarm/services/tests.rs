@@ -436,3 +436,37 @@ fn a_half_moved_service_is_named_with_what_goes_astray() {
         ]
     );
 }
+
+#[test]
+fn an_unencrypted_network_that_hides_an_encrypted_one_is_named() {
+    let on = |networks: &[&str]| EngineService {
+        networks: (networks.iter())
+            .map(|id| ((*id).to_owned(), Vec::new()))
+            .collect(),
+        ..web(1, "", &[])
+    };
+    let found = |encrypted: u8, services: &[EngineService]| -> Vec<String> {
+        let (mut survey, mut view) = (survey(services), empty());
+        view.networks.get_mut(&vni(encrypted)).unwrap().encrypted = true;
+        let listed = [1, 2].map(|number| {
+            let network = EngineNetwork {
+                name: format!("net{number}"),
+                ..EngineNetwork::default()
+            };
+            (format!("n{number}"), network)
+        });
+        survey.listed = Arc::new(listed.into());
+        let problems = moves::problems(&survey, &view).into_iter();
+        problems.map(|problem| problem.detail).collect()
+    };
+    let both = [on(&["n1", "n2"])];
+
+    assert_eq!(
+        found(2, &both),
+        [
+            "service stack_web: its names lead to the unencrypted network net1, although net2 is encrypted and has the same services"
+        ]
+    );
+    assert_eq!(found(1, &both), [""; 0]);
+    assert_eq!(found(2, &[on(&["n1", "n2"]), on(&["n1"])]), [""; 0]);
+}
