@@ -88,6 +88,9 @@ fn a_swarm_serves_names_and_a_virtual_ip_on_an_encrypted_network() {
     });
     exchange.tcp_by(vip.into(), &[1, 300_000]).expect("TCP");
     assert_sealed(&scene);
+    let explained = swarm[0].overlay(&["explain", "one", "web"]);
+    let explained = explained.expect("an explanation");
+    assert!(explained.contains("encryption"), "{explained}");
 }
 
 pub(super) fn an_encrypted_network_shows_esp_alone_and_another_one_stays_plain(scene: &Scene) {

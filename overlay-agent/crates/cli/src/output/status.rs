@@ -44,7 +44,9 @@ pub(crate) fn short_status(status: &Status) -> String {
             count(status.networks, "network")
         );
         text.push_str(&fact("On this node", &own));
-        text.push_str(&names_and_encryption(status));
+        text.extend(status.names.as_ref().map(names));
+        let used = status.encryption.as_ref().filter(|it| it.networks > 0);
+        text.extend(used.map(|it| fact("Encryption", &encryption(it))));
     }
     text.push_str(&missing(status));
     if let Some(status) = &status.cluster {
@@ -102,14 +104,8 @@ fn data_plane(status: &Status) -> String {
         ("Programmed in", format!("{} ms", status.programmed_ms)),
         ("Audits", audits(status.audit)),
     ];
-    super::facts(&facts) + &names_and_encryption(status)
-}
-
-fn names_and_encryption(status: &Status) -> String {
-    let mut text = String::new();
-    if let Some(status) = &status.names {
-        text.push_str(&names(status));
-    }
+    let mut text = super::facts(&facts);
+    text.extend(status.names.as_ref().map(names));
     if let Some(status) = &status.encryption {
         text.push_str(&fact("Encryption", &encryption(status)));
     }
