@@ -150,6 +150,24 @@ fn traefik_serves_a_stack_and_sees_its_clients() {
         await_status(place, "app.example.com", "200");
     }
 
+    let update = "docker service update --quiet --no-resolve-image --update-monitor 1ms app_web";
+    let label = "traefik.swarm.lbswarm=true";
+    assert!(guide.0.contains(label));
+    let check = "--health-cmd 'curl -sf localhost' --health-interval 1s";
+    scene.sh(
+        A,
+        &format!("{update} --label-add {label} --update-order start-first {check}"),
+    );
+    await_status(B, "app.example.com", "200");
+    let request = format!(
+        "curl --silent --show-error --fail --max-time 5 --header 'Host: app.example.com' {}",
+        scene.0.address(B)
+    );
+    scene.sh(
+        A,
+        &format!("{update} --force & while kill -0 $!; do {request}; done; wait $!; {request}"),
+    );
+
     // The other guide's example runs beside it.
     let policies = Document::example(&scene, "policies.yaml");
     scene.sh(
