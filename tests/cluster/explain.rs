@@ -42,7 +42,7 @@ fn scene() -> (Swarm, [Container; 2], Ipv4Addr) {
 
 #[test]
 fn names_free_addresses_and_dead_hosts_are_explained() {
-    let (mut swarm, _containers, far) = scene();
+    let (mut swarm, containers, far) = scene();
     let free = Ipv4Addr::from_bits(far.to_bits() ^ 1);
 
     let a = &swarm[0];
@@ -67,6 +67,12 @@ fn names_free_addresses_and_dead_hosts_are_explained() {
         refused.contains("invalid port `http` in web:http"),
         "{refused}"
     );
+
+    swarm.network("azure", &[]).expect("a network");
+    let [client, far_one] = &containers;
+    client.attach(a, "azure", &[]).expect("attached");
+    far_one.attach(&swarm[1], "azure", &[]).expect("attached");
+    expect(a, "client far", false, "in this order: blue, azure");
 
     service::cut_off(&swarm, 1).expect("a switch");
     swarm.host_mut(1).kill_agent().expect("a kill");

@@ -45,6 +45,12 @@ pub(super) fn explain(
     if client.is_ipv4() != port.address.is_ipv4() {
         return Err(no_common_family());
     }
+    if !host::is_own(port.address) {
+        let problem = format!("{} is not a local address of this host", port.address);
+        return Err(
+            ApiError::bad_request(problem).with_help("run this command on the node that has it")
+        );
+    }
     let mut steps = Steps::default();
     let found = walk(shared, inspector, client, port, &mut steps)
         .map_err(|error| ApiError::internal(&error))?;
@@ -68,13 +74,6 @@ fn walk(
     steps: &mut Steps,
 ) -> Result<Option<PortEntry>, OperationError> {
     let address = port.address;
-    if !host::is_own(address) {
-        let detail = format!(
-            "{address} is not a local address of this host; run this command on the node that has it"
-        );
-        steps.stop("address", detail);
-        return Ok(None);
-    }
     steps.pass(
         "address",
         format!("{address} is a local address of this host (routing table `local`)"),

@@ -11,7 +11,10 @@ use overlay_api::ApiError;
 use overlay_model::{Attachment, Network, Place, Vni};
 
 use super::{egress::lease_holder, port::Port, steps::Steps};
-use crate::shared::{Ambiguous, Shared};
+use crate::{
+    shared::{Ambiguous, Shared},
+    upkeep::dns,
+};
 
 /// Source or destination of a packet.
 #[derive(Clone, Debug)]
@@ -135,7 +138,8 @@ impl<'a> Reference<'a> {
                 "{text} not found: it is neither an endpoint on this node nor a known DNS name"
             ))
             .with_help(
-                "specify an IP address; run `overlay endpoint ls --all` to list endpoint addresses",
+                "a node only knows the names on its containers' networks, so run this command on the source's node, or \
+                 specify an IP address; `overlay endpoint ls --all` lists both",
             )
         })
     }
@@ -192,6 +196,19 @@ impl<'a> Reference<'a> {
             Self::Name(_, places) => places.iter().map(|place| place.vni).collect(),
             Self::Outside(..) => BTreeSet::new(),
         }
+    }
+
+    /// The networks in which it looks names up. Empty unless it is on this node.
+    fn search_order(&self, shared: &Shared) -> Vec<Vni> {
+        let directory = shared.directory();
+        let endpoint = match self {
+            Self::Endpoints(_, all) => all.first(),
+            Self::Name(_, places) => places.iter().find_map(|place| directory.at(*place)),
+            Self::Address(_) | Self::Outside(..) => None,
+        };
+        let namespace = endpoint.map(|it| it.namespace);
+        let client = namespace.map(|it| dns::client_inside(&directory, &shared.names.zone(), it));
+        client.map(|it| it.networks).unwrap_or_default()
     }
 
     /// Its addresses as seen from a network; at least one.
@@ -282,11 +299,16 @@ fn find_network(
     }
     .map(|known| known.network.clone())
     .ok_or_else(|| {
+        let order = source.search_order(shared);
+        common.sort_by_key(|vni| order.iter().position(|it| it == vni));
         let candidates = common.iter().filter_map(|vni| desired.network_by_vni(*vni));
         let names: Vec<&str> = candidates.map(|it| it.network.name.as_str()).collect();
-        let help = match names.as_slice() {
-            [] => "specify one with --network".to_owned(),
-            names => format!("specify one with --network: {}", names.join(", ")),
+        let help = match names.join(", ") {
+            names if names.is_empty() => "specify one with --network".to_owned(),
+            names if order.is_empty() => format!("specify one with --network: {names}"),
+            names => format!(
+                "specify one with --network; the source looks names up in this order: {names}"
+            ),
         };
         ApiError::bad_request("could not determine which network to use").with_help(help)
     })

@@ -46,7 +46,7 @@ pub(super) fn behind(
 
 /// A container is on all networks of its namespace, in the order in which its interfaces were created, except those from
 /// which it is isolated.
-fn inside(directory: &Directory, zone: &Zone, namespace: NamespaceId) -> DnsClient {
+pub(crate) fn inside(directory: &Directory, zone: &Zone, namespace: NamespaceId) -> DnsClient {
     let all = directory.all_of_namespace(namespace);
     let mut connected: Vec<_> = all.filter(|it| it.conflict.is_none()).collect();
     connected.sort_by_key(|it| (it.created, it.interface.len(), it.interface.clone()));

@@ -20,6 +20,7 @@ use std::{
 };
 
 use clients::Containers;
+pub(crate) use clients::inside as client_inside;
 use futures_util::FutureExt as _;
 use leftovers::remove_leftovers;
 pub(super) use loopback::Inputs as LoopbackInputs;
