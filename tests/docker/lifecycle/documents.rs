@@ -158,6 +158,9 @@ fn traefik_serves_a_stack_and_sees_its_clients() {
         A,
         &format!("{update} --label-add {label} --update-order start-first {check}"),
     );
+    // Until the old task has ended, Traefik may still reach it by its address.
+    let running = "docker service ps app_web --format {{.CurrentState}} | grep -c Running";
+    scene.await_success(A, &format!("test $({running}) = 1"));
     await_status(B, "app.example.com", "200");
     let request = format!(
         "curl --silent --show-error --fail --max-time 5 --header 'Host: app.example.com' {}",
