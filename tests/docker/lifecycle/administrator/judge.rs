@@ -75,9 +75,7 @@ pub(super) fn each_pair(scene: &Scene, tasks: &[Task], script: &str) -> Result<S
     tasks.iter().map(run).collect()
 }
 
-/// The kernel accepts a connection at once, unless a packet is lost. The task may have to wait for a processor.
-pub(super) const REACHES: &str =
-    "curl --silent --show-error --connect-timeout 1 --max-time 10 $address | grep -q $name";
+pub(super) const REACHES: &str = "curl --silent --show-error --max-time 1 $address | grep -q $name";
 
 fn docker_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
     each_pair(
@@ -104,8 +102,7 @@ fn ours_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
     let count = tasks.len();
     let names = format!(
         "found=$(getent ahostsv4 tasks.ours | grep STREAM); echo \"tasks.ours: $found\" >&2
-        grep -qw $address <<<$found; test $(wc -l <<<$found) = {count}
-        curl --silent --show-error --connect-timeout 1 --max-time 10 ours"
+        grep -qw $address <<<$found; test $(wc -l <<<$found) = {count}; curl --silent --show-error --max-time 1 ours"
     );
     each_pair(scene, &tasks, &names)?;
     for &host in hosts.iter().filter(|_| stack == "old") {
