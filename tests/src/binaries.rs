@@ -1,8 +1,13 @@
 //! The paths of the programs under test.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::{Context as _, Result, ensure};
+
+use crate::process;
 
 /// Environment variable: the directory with the `overlay` and `overlay-agent` to test.
 pub const VARIABLE: &str = "OVERLAY_BINARIES";
@@ -47,6 +52,12 @@ impl Binaries {
         let directory = std::env::var_os(FORMER);
         let directory = directory.with_context(|| format!("{FORMER} is not set"))?;
         Self::within(Path::new(&directory))
+    }
+
+    /// Whether these programs are of a release before 0.`minor`.0.
+    pub fn precede(&self, minor: u32) -> Result<bool> {
+        let version = process::run(Command::new(&self.cli).arg("--version"))?;
+        Ok((1..minor).any(|earlier| version.contains(&format!(" 0.{earlier}."))))
     }
 
     /// The programs in `directory`.

@@ -1,6 +1,6 @@
 //! A swarm that has followed Docker's with an earlier release. `cargo xtask test package` makes that release's package.
 
-use overlay_tests::debian::docker;
+use overlay_tests::{Binaries, debian::docker};
 
 use crate::{
     A, AGREED, B, C, CLIENTS, DEPLOY, INTERVAL, NAMES, SETTLED, Scene, named,
@@ -38,7 +38,10 @@ fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_a
     let has_copy = scene.sh(A, RECORD).contains("overlay.state");
     scene.back_up_running(A);
     scene.port(C, 8080).await_answer(AGREED).expect("an answer");
-    let exposed = Secrets::of(&scene);
+    let is_exposed = Binaries::former()
+        .and_then(|it| it.precede(4))
+        .expect("a version");
+    let exposed = is_exposed.then(|| Secrets::of(&scene));
     let (nodes, tasks) = (
         "overlay node ls --quiet",
         "docker service ps --quiet app_web",
@@ -49,11 +52,13 @@ fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_a
     for place in [B, A, C] {
         scene.sh(place, "apt-get install --yes /share/overlay.deb");
         scene.await_success(place, "overlay network ls | grep app_back");
-        if place != C {
+        if is_exposed && place != C {
             scene.await_success(place, "overlay doctor | grep 'runs a version before 0.4.0'");
         }
     }
-    exposed.await_replaced(&scene);
+    if let Some(exposed) = &exposed {
+        exposed.await_replaced(&scene);
+    }
     let record = scene.sh(A, RECORD);
     assert!(
         record.contains("overlay.state") && marks_in(record.as_bytes()).is_empty(),
@@ -70,7 +75,9 @@ fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_a
     if has_copy {
         scene.restore(A);
         await_recovery(&scene);
-        exposed.await_replaced(&scene);
+        if let Some(exposed) = &exposed {
+            exposed.await_replaced(&scene);
+        }
         scene.await_success(A, "overlay service ls | grep 3/3");
         scene.port(C, 8080).await_answer(AGREED).expect("an answer");
     }

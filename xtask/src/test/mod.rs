@@ -59,7 +59,7 @@ pub(crate) struct Options {
     #[arg(value_enum)]
     which: Option<Which>,
 
-    /// Run all of unit, program, netns and engines, and the usual tests of vm on Linux 6.1 and 6.12, as `.ci/run` does
+    /// Run all of unit, program, netns and engines, and the usual tests of vm on Linux 6.1 and 6.12
     #[arg(long, conflicts_with = "which")]
     full: bool,
 

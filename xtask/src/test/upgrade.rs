@@ -16,8 +16,8 @@ use crate::{
     process, workspace,
 };
 
-/// The latest release, 0.3.0.
-pub(super) const LATEST: &str = "132201e9";
+/// The latest release, 0.4.0.
+pub(super) const LATEST: &str = "04bf3d4a";
 
 /// 0.1.0 with a Debian package.
 const FIRST_PACKAGED: &str = "880d4438";

@@ -330,8 +330,12 @@ mod tests {
     }
 
     #[test]
-    fn the_records_of_0ec6b298_and_132201e9_are_read() {
-        for directory in ["tests/format-1-0ec6b298", "tests/format-1-132201e9"] {
+    fn the_records_since_0ec6b298_are_read() {
+        for directory in [
+            "tests/format-1-0ec6b298",
+            "tests/format-1-132201e9",
+            "tests/format-1-04bf3d4a",
+        ] {
             let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
 
             let records = Records::open(&data).unwrap();
@@ -348,15 +352,17 @@ mod tests {
     }
 
     #[test]
-    fn the_endpoints_of_132201e9_keep_their_rules() {
-        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-132201e9");
+    fn the_endpoints_since_132201e9_keep_their_rules() {
+        for directory in ["tests/format-1-132201e9", "tests/format-1-04bf3d4a"] {
+            let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
 
-        let found = crate::owner::Store::open(&data).unwrap().load().unwrap();
+            let found = crate::owner::Store::open(&data).unwrap().load().unwrap();
 
-        assert_eq!(found.len(), 4);
-        let router = found.iter().find(|it| it.name == "router").unwrap();
-        assert!(router.is_unchecked);
-        assert_eq!(router.policy.rules.allow_to.as_deref(), Some("web:80"));
+            assert_eq!(found.len(), 4);
+            let router = found.iter().find(|it| it.name == "router").unwrap();
+            assert!(router.is_unchecked);
+            assert_eq!(router.policy.rules.allow_to.as_deref(), Some("web:80"));
+        }
     }
 
     #[test]

@@ -35,6 +35,11 @@ const RELEASES: &[Release] = &[
         commit: "132201e9",
         unlock_key: "SWMKEY-1-THZtDQAadcoM2iuHdobpKSWVpG3ELSncPxphryUkFIQ",
     },
+    Release {
+        version: "0.4.0",
+        commit: "04bf3d4a",
+        unlock_key: "SWMKEY-1-93HqeIclfzgB8Ve010Tx2e7v3KMPcNaOWUHpbqD/WBo",
+    },
 ];
 
 fn fixture(release: &Release, name: &str) -> PathBuf {
