@@ -6,6 +6,7 @@ use overlay_common::{address::Address, service::client_hash};
 
 use super::flow::now;
 
+/// For addresses, and as many for the clients of published ports.
 const SLOTS: u32 = 16_384;
 
 /// A pause of this many seconds ends a detour, and a pause of one less may.
@@ -13,7 +14,7 @@ const PAUSE: u32 = 2;
 
 /// The second at which each detour ends. Flows that share a slot take the slow path together. Not pinned.
 #[map]
-static DETOUR: Array<u32> = Array::with_max_entries(SLOTS, 0);
+static DETOUR: Array<u32> = Array::with_max_entries(2 * SLOTS, 0);
 
 /// A slot of `DETOUR`.
 #[derive(Clone, Copy)]
@@ -24,6 +25,12 @@ impl Detour {
     #[inline(always)]
     pub(crate) fn of(address: &Address, is_tcp: bool) -> Self {
         Self((client_hash(address) << 1 | u32::from(is_tcp)) % SLOTS)
+    }
+
+    /// The detour for packets of the ingress network with this hash.
+    #[inline(always)]
+    pub(crate) fn of_client(hash: u32) -> Self {
+        Self(SLOTS + hash % SLOTS)
     }
 
     #[inline(always)]

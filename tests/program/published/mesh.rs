@@ -294,3 +294,38 @@ fn what_is_for_no_published_port_is_dropped() {
         }
     }
 }
+
+#[test]
+fn a_reply_on_the_slow_path_is_followed_by_its_own_connection_alone() {
+    let mut fixture = published();
+    for family in families_here() {
+        let (client, node) = outside(&family);
+        let [large, other] = [CLIENT_PORT, CLIENT_PORT + 1].map(|port| {
+            let request = message(TCP, [port, FAR], SYN);
+            fixture.run(
+                FROM_UNDERLAY,
+                &between((ROUTER_MAC, HOST_MAC), client, node, TCP, &request),
+            );
+            let reply = message(TCP, [FAR, port], ACK);
+            encapsulated(
+                PEER_VTEP,
+                &between((ROUTER_MAC, ROUTER_MAC), node, client, TCP, &reply),
+            )
+        });
+        // Until the flow cache has them.
+        for reply in [&large, &other].repeat(4) {
+            expect(&fixture.run(FROM_UNDERLAY, reply), Walk::MeshReturned);
+        }
+        let mut first_fragment = large.clone();
+        first_fragment[20] = 0x20;
+
+        for reply in [&first_fragment, &large] {
+            assert_eq!(
+                fixture.run(FROM_UNDERLAY, reply).walks,
+                [(Walk::LeftToKernel, 1)]
+            );
+        }
+
+        expect(&fixture.run(FROM_UNDERLAY, &other), Walk::MeshReturned);
+    }
+}

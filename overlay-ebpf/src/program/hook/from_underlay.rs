@@ -28,9 +28,8 @@ use crate::{
     },
 };
 
-/// Bytes behind the outer headers: Ethernet and IPv4; the same with TCP; Ethernet, IPv6 and a neighbour solicitation.
-const INNER_IPV4: u32 = 34;
-const INNER_TCP: u32 = 54;
+/// Bytes behind the outer headers: Ethernet, IPv4 and UDP; Ethernet, IPv6 and a neighbour solicitation.
+const INNER_IPV4: u32 = 42;
 const INNER_IPV6: u32 = 78;
 
 #[derive(Default)]
@@ -113,7 +112,7 @@ fn classify_outer<const AT: usize>(
     // From here on, the vxlan device gets every packet for which no other step is set.
     *received.step = Step::Done(Verdict::pass_to_kernel(Walk::LeftToKernel));
     let Outer::Vxlan(header) = outer else {
-        frame.0.pull(AT as u32 + INNER_TCP);
+        frame.0.pull(AT as u32 + INNER_IPV6);
         detour::begin::<AT>(frame);
         return Ok(());
     };
