@@ -37,6 +37,12 @@ replace_plugin() {
     fi
 }
 
+# The package stays installed, and systemd keeps trying.
+report_failed_start() {
+    echo "overlay: the agent cannot start on this host: $(cat /run/overlay/start-error 2>/dev/null || echo "see 'journalctl -u overlay-agent'")" >&2
+    echo "overlay: it starts by itself once that is fixed. Docker's other networks are not affected." >&2
+}
+
 # Docker would wait 45 s for the missing driver at each start. Networks that containers need stay for a new installation.
 remove_unused_networks() {
     [ -d /run/overlay ] || return 0
@@ -59,7 +65,12 @@ stop_serving_docker() {
 # The host remains a member of its swarm.
 remove_kernel_state() {
     rm -f /run/overlay/removing
+    # Each restart of a failing agent has started it again.
+    ! has_systemd || systemctl stop overlay-docker.socket
     overlay-agent uninstall --keep-data || return
     ! has_systemd || systemctl stop run-overlay-bpf.mount || return
+    for saved in $(grep -Els '^table (ip6?|inet) overlay ' /etc/nftables.conf /etc/sysconfig/nftables.conf); do
+        echo "overlay: $saved has a copy of the tables 'overlay', which would return at the next boot; save the rules again." >&2
+    done
     rmdir /run/overlay/bpf /run/overlay 2>/dev/null || true
 }

@@ -23,8 +23,9 @@ mod swarm;
 mod testing;
 mod upkeep;
 
-pub use doctor::check_upgrade;
-pub use plumbing::store::close_dns_sockets;
-pub use process::{Extent, Uninstalled, disable_plugin, enable_plugin, log, run, uninstall};
+pub use process::{
+    Extent, Uninstalled, check_upgrade, disable_plugin, enable_plugin, log, note_failed_start, run,
+    stand_by, uninstall,
+};
 pub use standalone::StandaloneDatapath;
 pub use swarm::{HOLD_ESP_PORT, hold_esp_port};

@@ -2,6 +2,8 @@
 
 #![forbid(unsafe_code)]
 
+mod saved;
+
 use std::{env, time::Duration};
 
 use overlay_tests::{

@@ -71,7 +71,7 @@ const MODULE_OPTIONS: &str = "/etc/modprobe.d/overlay.conf";
 
 /// Succeeds if systemd has nothing to say about the units.
 const VERIFY: &str = "said=$(systemd-analyze verify --man=no overlay-agent.service overlay-docker.socket \
-    run-overlay-bpf.mount 2>&1); \
+    overlay-standby.service run-overlay-bpf.mount 2>&1); \
     echo \"$said\" >&2; test -z \"$said\"";
 
 /// The server of a task.

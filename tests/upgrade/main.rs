@@ -2,10 +2,12 @@
 //! upgrade --from COMMIT` builds the earlier programs and runs this.
 
 #![forbid(unsafe_code)]
+#![expect(clippy::print_stdout, reason = "notes are for the report")]
 
 mod connections;
 mod encrypted;
 mod load;
+mod opened_chains;
 mod output_rules;
 mod source_ports;
 mod writer;

@@ -45,7 +45,7 @@ if has_systemd; then
     systemctl daemon-reload
     replace_plugin
     if systemctl --quiet is-enabled $unit || systemctl --quiet is-active $unit; then
-        systemctl restart $unit
+        systemctl restart $unit || report_failed_start
     fi
 fi
 

@@ -98,6 +98,9 @@ enum Command {
     /// Fail if a start would take rules of the host out of force; the packages run this
     #[command(hide = true)]
     CheckUpgrade,
+    /// Answer Docker while the agent cannot start; systemd runs this
+    #[command(hide = true)]
+    Standby,
     /// Keep the port of ESP in UDP open; the agent starts this
     #[command(hide = true, name = overlay_agent::HOLD_ESP_PORT)]
     HoldEspPort,
@@ -135,6 +138,11 @@ fn main() -> ExitCode {
             uninstall(&arguments, extent)
         }
         Some(Command::CheckUpgrade) => overlay_agent::check_upgrade(),
+        Some(Command::Standby) => overlay_agent::stand_by(
+            arguments.config.as_deref(),
+            arguments.data_dir,
+            arguments.run_dir,
+        ),
         Some(Command::HoldEspPort) => hold_esp_port(),
         Some(Command::Manual { directory }) => write_manual(Arguments::command(), "8", directory)
             .with_context(|| format!("could not write to {}", directory.display())),
@@ -215,8 +223,9 @@ fn daemon(arguments: Arguments) -> anyhow::Result<()> {
         ..
     } = arguments;
     disable_core_dumps()?;
-    let settings = Settings::load(config.as_deref(), data_dir, run_dir);
-    let settings = settings.inspect_err(|_| overlay_agent::close_dns_sockets())?;
+    let settings = Settings::load(config.as_deref(), data_dir, run_dir.clone());
+    let settings =
+        settings.inspect_err(|error| overlay_agent::note_failed_start(&run_dir, error))?;
     require_root()?;
     let runtime = runtime::Builder::new_multi_thread()
         .worker_threads(2)

@@ -45,6 +45,7 @@ use super::{
     },
     host,
     networks::adoption::{difference, is_of_one_host},
+    refused::CANNOT_START,
     swarm::{self, membership::Invited},
     waiting::Deadlines,
 };
@@ -135,11 +136,24 @@ impl DockerDriver {
                 debug!("Docker sent a request before this node rejoined its swarm");
             }
         }
-        self.agent.plane()
+        self.present_plane()
+    }
+
+    /// The same without waiting.
+    pub(super) fn present_plane(&self) -> Result<Arc<Plane>, ApiError> {
+        self.agent.plane().map_err(|mut refusal| {
+            if self.agent.is_resuming() {
+                refusal.error = format!("{CANNOT_START}: {}", refusal.error);
+            }
+            refusal
+        })
     }
 
     /// False if the deadline passes first. That is for the managers: a busy host may take longer to load the programs.
     pub(super) async fn wait_for_start(&self, started: impl Future<Output = ()>) -> bool {
+        if self.agent.lifecycle().is_ok_and(|it| it.is_stuck()) {
+            return false;
+        }
         let mut started = pin!(started);
         let waited = {
             let mut waiting = pin!(self.plane_deadline.wait("", &mut started));

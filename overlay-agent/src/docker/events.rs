@@ -7,17 +7,18 @@ use std::{
     time::Duration,
 };
 
-use futures_util::StreamExt as _;
+use futures_util::{StreamExt as _, future::join};
 use overlay_docker::engine::{Engine, EngineError, EngineEvent};
 use overlay_model::chain;
 use tokio::{sync::mpsc, time::sleep};
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{
     containers::Containers,
     driver::{DockerDriver, Scope},
-    host, swarm,
+    host, refused, swarm,
 };
+use crate::plumbing::boot::AWAITS_DOCKER;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -29,6 +30,9 @@ pub(super) async fn run(driver: Arc<DockerDriver>) {
             Ok(engine) => {
                 info!("connected; the agent follows Docker events");
                 driver.records.engine_error.send_replace(None);
+                if let Err(error) = AWAITS_DOCKER.clear(&driver.agent.settings.run_dir) {
+                    warn!(error = chain(&error), "could not open the published ports");
+                }
                 was_connected = true;
                 driver.is_connected.store(true, Ordering::Relaxed);
                 let ended = run_connected(&driver, &engine).await;
@@ -78,7 +82,7 @@ async fn run_connected(driver: &Arc<DockerDriver>, engine: &Engine) -> EngineErr
     };
     tokio::select! {
         error = reading => error,
-        never = comparing => match never {},
+        (never, ()) = join(comparing, refused::restart(driver, engine)) => match never {},
         never = Containers::new(driver, engine).run(events) => match never {},
     }
 }

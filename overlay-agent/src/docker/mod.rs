@@ -20,6 +20,7 @@ mod events;
 mod host;
 mod labels;
 mod networks;
+mod refused;
 mod service_steps;
 mod socket;
 mod swarm;
@@ -44,7 +45,11 @@ use self::{
     driver::{DockerDriver, Scope},
     waiting::Deadlines,
 };
-pub(crate) use self::{socket::try_listen, swarm::stand_by};
+pub(crate) use self::{
+    refused::CANNOT_START,
+    socket::{inherited as inherited_socket, try_listen},
+    swarm::stand_by,
+};
 use crate::{
     agent::{Agent, docker::Records},
     problems::Problem,

@@ -81,7 +81,8 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
     UnixListener::bind(path)
 }
 
-fn inherited() -> io::Result<Option<UnixListener>> {
+/// The socket that systemd has passed, once.
+pub(crate) fn inherited() -> io::Result<Option<UnixListener>> {
     let Some(listener) = store::take_activation_socket().map(unix::UnixListener::from) else {
         return Ok(None);
     };

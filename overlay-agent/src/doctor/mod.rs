@@ -30,8 +30,8 @@ use overlay_datapath::{bpf::map_uses, control::Expected};
 use overlay_docker::engine::Engine;
 use overlay_model::{chain, policy::Names};
 use rules::ClusterPorts;
-pub use rules::check_upgrade;
 pub(crate) use rules::{ban, dropping_rule};
+pub(crate) use rules::{check_opened_chains, check_output_rules};
 use tokio::time::timeout;
 
 pub(crate) use self::bridge::{SOURCE_CHECK_ADVICE, spoofed_packets};

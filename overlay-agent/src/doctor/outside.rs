@@ -7,7 +7,7 @@ use overlay_model::{PortPath, count};
 
 use super::{fail, ok, some_of, warn};
 use crate::{
-    plumbing::{GATEWAY_NAME, Overlap, forwarding::Forwarding, lro, overlap},
+    plumbing::{GATEWAY_NAME, Overlap, boot::AWAITS_DOCKER, forwarding::Forwarding, lro, overlap},
     shared::Shared,
 };
 
@@ -105,6 +105,13 @@ pub(super) fn port_paths(shared: &Shared) -> Vec<Check> {
         ok("way in", format!("{clients} of published ports {way}"))
     };
     let [ipv4, ipv6] = shared.summary().port_paths;
+    if ipv4 == PortPath::Firewall && AWAITS_DOCKER.is_set(&shared.settings.run_dir) {
+        return vec![fail(
+            "way in",
+            "published ports are closed, because Docker has not answered since the boot and its bans may be missing",
+            "start Docker",
+        )];
+    }
     if ipv4 == ipv6 {
         return vec![describe("clients", ipv4)];
     }

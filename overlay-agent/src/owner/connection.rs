@@ -59,6 +59,8 @@ impl Owner {
         &mut self,
         mut attachment: Attachment,
     ) -> Result<Arc<Attachment>, ApiError> {
+        // It may get the transit address of an endpoint that is gone, or need its source ports.
+        self.sweep_connections();
         attachment.policy = self.current_policy(&attachment);
         self.reconciler
             .add(&attachment)
@@ -149,7 +151,7 @@ impl Owner {
         let file = self.store.remove(&attachment.id);
         let gone = self.shared.directory_mut().remove(&attachment.id);
         if let Some(gone) = gone {
-            self.cleared = None;
+            self.note_detached(&gone);
             let vni = gone.vni;
             let places = gone.addresses().map(|address| Place { vni, address });
             self.cooldown.begin(places);

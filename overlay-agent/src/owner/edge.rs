@@ -1,24 +1,28 @@
 //! Keeps the host's edge in step with the tables: the ports that it forwards, their path, and connection tracking.
 
-use std::{
-    fs,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    time::Duration,
-};
+use std::{fs, time::Duration};
 
 use overlay_datapath::bpf::{Flows, HostConnection, Pins};
 use overlay_kernel::netlink::{Connection, Conntrack, Translation};
-use overlay_model::{DirectPath, Forwarded, PortKey, PortPath, Protocol, chain, transit_position};
+use overlay_model::{DirectPath, PortPath, Protocol, chain};
 use tracing::warn;
 
 use super::{DataPlaneError, Owner};
-use crate::{plumbing::front, problems::Kind};
+use crate::{
+    plumbing::{boot::AWAITS_DOCKER, front},
+    problems::Kind,
+};
 
 /// The failure that is tried again after every command.
 pub(super) const FORWARDING: &str = "could not update the host's forwarding";
 
 impl Owner {
     pub(super) fn follow_edge(&mut self) {
+        if self.reconciler.are_ports_closed()
+            && !AWAITS_DOCKER.is_set(&self.shared.settings.run_dir)
+        {
+            self.reconciler.set_ports_closed(false);
+        }
         let ports = self.reconciler.follow_ports().map_err(DataPlaneError::from);
         match ports
             .and(self.follow_path())
@@ -35,6 +39,9 @@ impl Owner {
         };
         if self.shared.settings.services.skip_firewall {
             return [PortPath::DirectBySetting; 2];
+        }
+        if self.reconciler.are_ports_closed() {
+            return [PortPath::Firewall; 2];
         }
         let tables = self.reconciler.tables();
         let implied = if self.reconciler.xdp_status().is_used() {
@@ -74,81 +81,11 @@ impl Owner {
             direct[family] = wanted;
             self.reconciler.set_direct(direct)?;
         }
-        self.shared.summary_mut().port_paths = paths;
+        let mut summary = self.shared.summary_mut();
+        summary.port_paths = paths;
+        summary.forwards_ipv6 = self.reconciler.forwarded().has_ipv6;
         Ok(())
     }
-
-    /// A peer that goes on sending would keep such an entry alive, and never reach the port's present task.
-    fn remove_stale_connections(&mut self) -> Result<(), DataPlaneError> {
-        let (forwarded, pools) = (self.reconciler.forwarded(), self.reconciler.transit_pools());
-        let is_same = self.cleared.as_ref() == Some(forwarded) && self.cleared_pools == pools;
-        if self.reconciler.gateway().is_none() || is_same {
-            return Ok(());
-        }
-        let directory = self.shared.directory();
-        let is_gone = |protocol, end: SocketAddr| {
-            if end.ip() == front(end.is_ipv4()) {
-                let mut ports = forwarded.ports.keys();
-                return !ports.any(|key| {
-                    key.protocol.number() == protocol && key.ports().contains(&end.port())
-                });
-            }
-            let mut positions = pools
-                .iter()
-                .filter_map(|pool| transit_position(pool, end.ip()));
-            self.cleared_pools
-                .iter()
-                .any(|pool| pool.contains(&end.ip()))
-                && !positions.any(|it| directory.has_transit(it))
-        };
-        Conntrack::open()?.remove_if(|connection, receiver| {
-            let Connection {
-                protocol,
-                client,
-                server,
-            } = *connection;
-            if receiver.ip() == front(receiver.is_ipv4()) {
-                return !is_published(forwarded, protocol, server);
-            }
-            is_gone(protocol, client)
-                || is_gone(protocol, receiver)
-                || protocol == Protocol::Udp.number()
-                    && self.reconciler.is_own_address(server.ip())
-                    && is_published(forwarded, protocol, server)
-        })?;
-        (self.cleared, self.cleared_pools) = (Some(forwarded.clone()), pools);
-        Ok(())
-    }
-}
-
-fn is_published(forwarded: &Forwarded, protocol: u8, server: SocketAddr) -> bool {
-    let mut protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter();
-    let Some(protocol) = protocols.find(|it| it.number() == protocol) else {
-        return false;
-    };
-    let every: IpAddr = if server.is_ipv4() {
-        Ipv4Addr::UNSPECIFIED.into()
-    } else {
-        Ipv6Addr::UNSPECIFIED.into()
-    };
-    [every, server.ip()].into_iter().any(|address| {
-        let port = PortKey {
-            address,
-            protocol,
-            port: server.port(),
-            following: 0,
-        };
-        let mut below = forwarded
-            .ports
-            .range(
-                port.single(0)..=PortKey {
-                    following: u16::MAX,
-                    ..port
-                },
-            )
-            .rev();
-        !forwarded.taken.contains(&port) && below.any(|(key, _)| key.overlaps(&port))
-    })
 }
 
 /// Tells connection tracking of open connections that have skipped it. If that fails, it takes them for new ones.

@@ -13,6 +13,7 @@ mod policies;
 mod ports;
 mod repair;
 mod replies;
+mod stale;
 mod start;
 mod store;
 mod teardown;
@@ -172,10 +173,7 @@ fn reply<T>(answer: Answer<T>, value: T) {
 pub(crate) struct Owner {
     reconciler: KernelReconciler,
     store: Store,
-    /// The ports with which stale tracked connections were last removed; `None` if there may be new ones.
-    cleared: Option<overlay_model::Forwarded>,
-    /// The transit pools at that time.
-    cleared_pools: overlay_model::TransitPools,
+    stale: stale::Stale,
     cooldown: Cooldown,
     udp_replies: UdpReplies,
     /// Whether a change of routes has failed since a retry began.

@@ -126,7 +126,10 @@ impl Owner {
         repairs.extend(self.set_ends_up()?);
         self.retry_reply_routes();
         self.retry_files();
-        self.relocate_pools()?;
+        // This lists all routes. Notifications report their changes, so only a failure is left to an audit.
+        if !self.shared.problems.objects(Kind::DataPlane).is_empty() {
+            self.follow_routes()?;
+        }
         let namespace = self.shared.probe_namespace.as_ref();
         let probes = ensure_probes(&mut self.reconciler, namespace, &self.shared.settings);
         if self.reconciler.set_probes(&probes) {
@@ -143,8 +146,9 @@ impl Owner {
         Ok(repairs)
     }
 
-    /// Assigns new transit addresses to endpoints if another route on the host conflicts with their pool.
-    fn relocate_pools(&mut self) -> Result<(), OperationError> {
+    /// Assigns new transit addresses to endpoints if another route on the host conflicts with their pool, and keeps the
+    /// pools reachable.
+    fn follow_routes(&mut self) -> Result<(), OperationError> {
         let relocated = self
             .reconciler
             .plumbing()
@@ -162,6 +166,11 @@ impl Owner {
             let directory = self.shared.directory();
             self.reconciler.move_transit(pools, directory.iter())?;
         }
+        if let Some(gateway) = self.reconciler.gateway() {
+            self.reconciler
+                .plumbing()
+                .follow_routing_rules(gateway, pools)?;
+        }
         Ok(())
     }
 
@@ -171,7 +180,7 @@ impl Owner {
         }
         if repairs.iter().any(|repair| repair.kind == DriftKind::Rules) {
             // Clients that came meanwhile were not translated.
-            self.cleared = None;
+            self.stale.note_all();
         }
         let now = unix_time();
         let audit = &mut self.shared.summary_mut().audit;
@@ -254,6 +263,7 @@ impl Owner {
 
     /// Restores the gateway's rules, and adapts them to the host's.
     pub(crate) fn follow_firewall(&mut self) {
+        self.reconciler.plumbing().forget_firewall();
         let mut repairs = Vec::new();
         if self.reconciler.repair_gateway(&mut repairs).is_err() || self.lacks_device() {
             // That lists the failure, and has it tried again.
@@ -273,7 +283,7 @@ impl Owner {
     pub(super) fn refresh(&mut self) {
         lro::disable();
         match self
-            .relocate_pools()
+            .follow_routes()
             .and_then(|()| self.reconciler.refresh())
         {
             Ok(0) => {}

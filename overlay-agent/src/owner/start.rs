@@ -22,11 +22,12 @@ use super::{
     open_connections::SocketLists,
     remove_datapath,
     repair::{NO_PROBES, ensure_probes},
+    stale::Stale,
 };
 use crate::{
     plumbing::{
-        DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay, local_ports, lro,
-        neighbour_limit, open_dns_namespace,
+        DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay,
+        boot::AWAITS_DOCKER, local_ports, lro, neighbour_limit, open_dns_namespace,
     },
     problems::Problems,
     shared::{Directory, Shared},
@@ -162,6 +163,7 @@ fn take_over(
             .with_sockets(sockets)
             .with_open_connections(Box::new(SocketLists(Flows::open(&pins)?)))
             .with_xdp(xdp(&settings, &features));
+    reconciler.set_ports_closed(AWAITS_DOCKER.is_set(&settings.run_dir));
     if settings.services.skip_firewall {
         reconciler.set_direct([DirectPath::All; 2])?;
     }
@@ -195,8 +197,7 @@ fn take_over(
     shared.summary_mut().has_probes = !probes.is_empty();
     let mut owner = Owner {
         reconciler,
-        cleared: None,
-        cleared_pools: pools,
+        stale: Stale::new(pools),
         cooldown,
         udp_replies: super::UdpReplies::new(),
         has_route_failed: false.into(),

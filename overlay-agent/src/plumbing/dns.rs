@@ -16,12 +16,9 @@ use overlay_kernel::netlink::{Error, Namespace, Socket, VethPair};
 
 use super::{
     alias::alias,
-    gateway::{
-        DNS_V4, DNS_V6, FAR_MAC, GatewayError, MTU, NEAR_MAC, configure_end, delete,
-        ensure_address, find_own,
-    },
+    gateway::{DNS_V4, DNS_V6, GatewayError, MTU, configure_end, delete, ensure_address, find_own},
     hops::{NextHop, ensure_route},
-    store,
+    mac, store,
     sysctl::{has_ipv6, set_ipv6},
 };
 
@@ -85,7 +82,7 @@ impl DnsPair {
         mtu: u32,
     ) -> Result<(u32, bool), GatewayError> {
         let mut was_changed = false;
-        let present = find_own(socket, NAME, FAR_MAC, run_dir)?;
+        let present = find_own(socket, NAME, run_dir)?;
         let inside = Socket::open_in(&self.namespace)?.find_link(INSIDE)?;
         let link = match present {
             Some(link) if inside.is_some_and(|it| it.peer_ifindex == Some(link.ifindex)) => link,
@@ -97,9 +94,9 @@ impl DnsPair {
                 was_changed = true;
                 socket.create_veth(&VethPair {
                     name: NAME,
-                    mac: Some(FAR_MAC),
+                    mac: Some(mac::DNS),
                     peer_name: INSIDE,
-                    peer_mac: Some(NEAR_MAC),
+                    peer_mac: Some(mac::NEAR),
                     peer_namespace: &self.namespace,
                     mtu: MTU,
                 })?

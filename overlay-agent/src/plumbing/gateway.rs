@@ -2,7 +2,6 @@
 //! the routes to the transit pools; it receives the packets of containers, and the far end those of published ports' clients.
 
 use std::{
-    iter::once,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
 };
@@ -11,8 +10,10 @@ use ipnet::IpNet;
 use overlay_datapath::control::{
     Action, DriftKind, Gateway, OperationError, OperationErrorKind, Repair,
 };
-use overlay_kernel::netlink::{Error, Link, LinkFlags, Namespace, Socket, VethPair};
-use overlay_model::{Forwarded, MacAddress, TransitPools, chain};
+use overlay_kernel::netlink::{
+    Error, Link, LinkFlags, Namespace, Socket, VethPair, ruleset_generation,
+};
+use overlay_model::{Forwarded, TransitPools, chain};
 
 use super::{
     alias::{alias, other_owner},
@@ -20,7 +21,8 @@ use super::{
     dns::DnsPair,
     firewall::Firewall,
     forwarding::{self, Forwarding},
-    hops::{ensure_pool, remove_other_pools, remove_policy_rules},
+    hops::{ensure_pool, prefer_main_table, remove_other_pools, remove_policy_rules},
+    mac,
     nft::RulesError,
     pools,
     pools::{Overlap, Pools},
@@ -35,10 +37,6 @@ pub(super) const FAR: &str = "ovgw-far";
 
 /// The largest MTU of a veth. The route's MTU limits packets to containers: larger ones are fragmented or refused.
 pub(super) const MTU: u32 = 65_535;
-
-/// Also used by the DNS server's end of its pair, so that the programs write the same header for both.
-pub(super) const NEAR_MAC: MacAddress = MacAddress([0x02, 0x42, 0x00, 0x00, 0x00, 0x02]);
-pub(super) const FAR_MAC: MacAddress = MacAddress([0x02, 0x42, 0x00, 0x00, 0x00, 0x03]);
 
 /// The DNS server's address; also the source address of packets from the host to containers.
 pub(crate) const DNS_V4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
@@ -103,6 +101,10 @@ pub(super) struct HostGateway {
     /// Run directory of the agent that owns it.
     pub(super) run_dir: PathBuf,
     pub(super) rules: Rules,
+    /// The generation of nftables at which the host's firewall was last in order; `None` if it must be read again.
+    pub(super) firewall_read_at: Option<u32>,
+    /// For IPv4 and IPv6, at that time.
+    pub(super) has_bans: [bool; 2],
 }
 
 impl HostGateway {
@@ -129,7 +131,7 @@ impl HostGateway {
         if !has_ipv6() {
             pools.ipv6 = None;
         }
-        let present = find_own(socket, NEAR, NEAR_MAC, &self.run_dir)?;
+        let present = find_own(socket, NEAR, &self.run_dir)?;
         if present.is_none()
             && are_fixed
             && let Some(overlap) = pools::overlap_in_main_table(socket, pools)?
@@ -142,8 +144,7 @@ impl HostGateway {
             object: "table overlay".to_owned(),
             action,
         }));
-        let firewall = Firewall::read();
-        firewall.accept_gateway();
+        self.follow_firewall();
         self.enable_forwarding(forwarded)?;
         let was_created = present.is_none();
         let link = match present {
@@ -176,11 +177,22 @@ impl HostGateway {
         let gateway = Gateway {
             near: link.ifindex,
             far,
-            mac: NEAR_MAC,
-            has_bans: firewall.has_bans(),
+            mac: mac::NEAR,
+            has_bans: self.has_bans,
             dns: self.ensure_dns(socket, mtu, &mut repairs),
         };
         Ok((Some(gateway), repairs))
+    }
+
+    /// Others' chains may be long, so they are only read after a change.
+    fn follow_firewall(&mut self) {
+        let generation = ruleset_generation();
+        if generation.is_none() || generation != self.firewall_read_at {
+            let firewall = Firewall::read();
+            let is_in_order = firewall.accept_gateway();
+            self.firewall_read_at = generation.filter(|_| is_in_order);
+            self.has_bans = firewall.has_bans();
+        }
     }
 
     /// Changes the published ports, without a look at anything else.
@@ -233,9 +245,8 @@ impl HostGateway {
     /// Removes the interfaces and rules; returns the names of what was removed.
     pub(super) fn remove(&self, socket: &mut Socket) -> Result<Vec<String>, GatewayError> {
         let mut removed = Vec::new();
-        let others = probes::NAMES.into_iter().chain([dns::NAME]);
-        for (name, mac) in once((NEAR, NEAR_MAC)).chain(others.map(|name| (name, FAR_MAC))) {
-            match find_own(socket, name, mac, &self.run_dir) {
+        for name in [NEAR].into_iter().chain(probes::NAMES).chain([dns::NAME]) {
+            match find_own(socket, name, &self.run_dir) {
                 Ok(Some(link)) => {
                     delete(socket, link.ifindex)?;
                     removed.push(format!("interface {name}"));
@@ -271,6 +282,10 @@ impl HostGateway {
             socket.set_alias(near.ifindex, &alias)?;
             was_changed = true;
         }
+        if far.mac != Some(mac::FAR) {
+            socket.set_mac(far.ifindex, mac::FAR)?;
+            was_changed = true;
+        }
         for link in [near, &far] {
             was_changed |= configure_end(socket, link, link.ifindex == near.ifindex)?;
         }
@@ -289,6 +304,7 @@ impl HostGateway {
         for pool in pools.iter() {
             was_changed |= ensure_pool(socket, near.ifindex, pool, mtu)?;
         }
+        prefer_main_table(socket, near.ifindex, pools)?;
         Ok((far.ifindex, was_changed))
     }
 }
@@ -297,14 +313,13 @@ impl HostGateway {
 pub(super) fn find_own(
     socket: &mut Socket,
     name: &'static str,
-    mac: MacAddress,
     run_dir: &Path,
 ) -> Result<Option<Link>, GatewayError> {
     let Some(link) = socket.find_link(name)? else {
         return Ok(None);
     };
     let is_ours = other_owner(&link, run_dir).is_none();
-    let is_pair = link.kind.as_deref() == Some("veth") && link.mac == Some(mac);
+    let is_pair = link.kind.as_deref() == Some("veth") && link.mac.is_some_and(mac::is_fixed);
     if is_ours && is_pair {
         Ok(Some(link))
     } else {
@@ -316,9 +331,9 @@ fn create(socket: &mut Socket) -> Result<Link, GatewayError> {
     let here = Namespace::current()?;
     let pair = VethPair {
         name: NEAR,
-        mac: Some(NEAR_MAC),
+        mac: Some(mac::NEAR),
         peer_name: FAR,
-        peer_mac: Some(FAR_MAC),
+        peer_mac: Some(mac::FAR),
         peer_namespace: &here,
         mtu: MTU,
     };

@@ -9,7 +9,7 @@ use overlay_kernel::netlink::{Error, Link, Socket, VxlanDevice, VxlanSettings};
 use overlay_model::chain;
 use tracing::debug;
 
-use super::gateway::delete;
+use super::{gateway::delete, mac};
 
 const PREFIX: &str = "ovl-headroom";
 
@@ -55,6 +55,9 @@ fn ensure_bridge(socket: &mut Socket, number: u16) -> Result<Link, Error> {
         .map_or_else(|| socket.create_vxlan(&device), Ok)?;
     if bridge.is_up() {
         socket.set_down(bridge.ifindex)?;
+    }
+    if bridge.mac != Some(mac::bridge(number)) {
+        socket.set_mac(bridge.ifindex, mac::bridge(number))?;
     }
     if port.port_of.is_none() {
         socket.add_to_bridge(port.ifindex, &bridge)?;

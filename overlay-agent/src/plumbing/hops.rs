@@ -66,10 +66,6 @@ pub(super) fn ensure_pool(
     let destination = (pool.network(), pool.prefix_len());
     let hop = NextHop::new(pool.addr().is_ipv4(), mtu);
     let was_added = ensure_route(socket, ifindex, destination, hop)?;
-    if was_added && !has_route(socket, ifindex, destination, hop) {
-        // A VPN's policy rule sends all packets to another table.
-        socket.add_destination_rule(destination.0, destination.1, RULE_PRIORITY)?;
-    }
     Ok(ensure_front(socket, ifindex, front(pool.addr().is_ipv4()).into())? || was_added)
 }
 
@@ -81,10 +77,31 @@ fn ensure_front(socket: &mut Socket, ifindex: u32, front: IpNet) -> Result<bool,
         return Ok(false);
     }
     socket.replace_route(&Route::on_link(address, length, ifindex))?;
-    if !socket.lookup(address, None).is_ok_and(is_right) {
-        socket.add_destination_rule(address, length, RULE_PRIORITY)?;
-    }
     Ok(true)
+}
+
+/// Adds rules for the gateway's routes if another rule hides them, as that of a VPN does which takes all packets.
+pub(super) fn prefer_main_table(
+    socket: &mut Socket,
+    ifindex: u32,
+    pools: TransitPools,
+) -> Result<(), Error> {
+    for pool in pools.iter() {
+        let front = front(pool.addr().is_ipv4());
+        let first = transit_address(pool, 1).unwrap_or(pool.addr());
+        for (net, probe) in [(pool, first), (front.into(), front)] {
+            let is_hidden = !socket
+                .lookup(probe, None)
+                .is_ok_and(|it| it.ifindex == ifindex)
+                && socket.routes(probe.is_ipv4())?.iter().any(|route| {
+                    route.ifindex == Some(ifindex) && route.destination == net.network()
+                });
+            if is_hidden {
+                socket.add_destination_rule(net.network(), net.prefix_len(), RULE_PRIORITY)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Routes a prefix (first address and length) to the other end of a pair. Returns whether anything changed.

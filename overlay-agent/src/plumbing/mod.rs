@@ -1,6 +1,7 @@
 //! The host's network: the devices, rules and settings that the agent creates, and the underlay that it reads.
 
 mod alias;
+pub(crate) mod boot;
 #[cfg(test)]
 mod datapath_tests;
 mod dns;
@@ -13,6 +14,7 @@ mod headroom;
 mod hops;
 mod local_ports;
 pub(crate) mod lro;
+mod mac;
 pub(crate) mod neighbour_limit;
 mod nft;
 mod pair;
@@ -102,6 +104,8 @@ impl KernelPlumbing {
             dns_error: None,
             run_dir: run_dir.to_owned(),
             rules: rules::Rules::new(port),
+            firewall_read_at: None,
+            has_bans: [false; 2],
         };
         Ok(Self {
             socket: Socket::open()?,
@@ -164,6 +168,21 @@ impl KernelPlumbing {
         pools.relocate(&mut self.socket)?;
         self.gateway.is_clean &= pools.current == before;
         Ok(Some(pools.current))
+    }
+
+    /// Keeps the host's routing rules from leading packets for containers elsewhere.
+    pub(crate) fn follow_routing_rules(
+        &mut self,
+        gateway: Gateway,
+        pools: TransitPools,
+    ) -> Result<(), OperationError> {
+        hops::prefer_main_table(&mut self.socket, gateway.near, pools)
+            .map_err(|error| failed("route", "the transit pools", error))
+    }
+
+    /// Has the next repair read the host's firewall, even if nftables is unchanged.
+    pub(crate) fn forget_firewall(&mut self) {
+        self.gateway.firewall_read_at = None;
     }
 
     /// Connects the gateway to the DNS server's namespace.

@@ -13,7 +13,8 @@ use overlay_model::MacAddress;
 
 use super::{
     alias::alias,
-    gateway::{FAR_MAC, GatewayError, configure_end, delete, ensure_address, find_own},
+    gateway::{GatewayError, configure_end, delete, ensure_address, find_own},
+    mac,
 };
 
 /// Both ends of the plain pair, and of the encrypted one.
@@ -35,7 +36,7 @@ pub(super) fn ensure(
         let mac = MacAddress::derived(address.into());
         let inside = Socket::open_in(namespace)?.find_link(name)?;
         let is_complete = inside.is_some_and(|it| it.is_up() && it.mac == Some(mac));
-        let link = match find_own(socket, name, FAR_MAC, run_dir)? {
+        let link = match find_own(socket, name, run_dir)? {
             Some(link) if is_complete => link,
             present => {
                 // Left by a previous agent, whose namespace is about to be destroyed.
@@ -44,7 +45,7 @@ pub(super) fn ensure(
                 }
                 let link = socket.create_veth(&VethPair {
                     name,
-                    mac: Some(FAR_MAC),
+                    mac: Some(mac::PROBES[usize::from(is_encrypted)]),
                     peer_name: name,
                     peer_mac: Some(mac),
                     peer_namespace: namespace,

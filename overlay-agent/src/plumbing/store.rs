@@ -93,7 +93,7 @@ pub(crate) fn remove(name: &str) {
 }
 
 /// Closes all stored descriptors, so that no query waits for an agent that does not come. Docker's resolver answers then.
-pub fn close_dns_sockets() {
+pub(crate) fn close_dns_sockets() {
     retain(|_| false);
 }
 

@@ -7,10 +7,11 @@ mod file_limit;
 mod lock;
 pub mod log;
 mod plugin;
+mod standby;
 mod systemd;
 mod uninstall;
 
-use std::{sync::Arc, time::Instant};
+use std::{path::Path, sync::Arc, time::Instant};
 
 use anyhow::{Context as _, Result};
 use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
@@ -25,13 +26,14 @@ use tracing::{info, trace};
 use self::lock::{LockFile, NamespaceLock};
 pub use self::{
     plugin::{disable_plugin, enable_plugin},
+    standby::{note_failed_start, stand_by},
     uninstall::{Extent, Uninstalled, uninstall},
 };
 use crate::{
     agent::{Agent, docker::Records, task_networks},
     docker, doctor, metrics,
     owner::DataPlaneError,
-    plumbing,
+    plumbing::{self, boot, firewall::Firewall},
     problems::Problems,
     supervisor::{Supervisor, TaskError},
     swarm::{Lifecycle, Plane, Planes},
@@ -48,10 +50,11 @@ type Reports = (broadcast::Sender<Event>, Arc<Problems>);
 ///
 /// The future is boxed, so that the compiler translates it with this library, and not once more with the program.
 pub fn run(settings: Settings, cancel: CancellationToken) -> BoxFuture<'static, Result<()>> {
-    let running = run_agent(settings, cancel).inspect_err(|error| {
+    let run_dir = settings.run_dir.clone();
+    let running = run_agent(settings, cancel).inspect_err(move |error| {
         // After a task has failed, the next agent probably starts.
         if !error.is::<TaskError>() {
-            plumbing::store::close_dns_sockets();
+            note_failed_start(&run_dir, &**error);
         }
     });
     running.boxed()
@@ -69,15 +72,21 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
         LockFile::take(&settings.data_dir, DATA_LOCK)?,
         NamespaceLock::take()?,
     );
-    doctor::check_upgrade()?;
+    take_over_rules(&settings.run_dir)?;
     let features = prepare_host(&settings)?;
     let problems = Arc::<Problems>::default();
     let docker_socket = docker::try_listen(&settings.docker, &problems);
     settings.docker.is_enabled |= docker_socket.is_some();
     settings.docker.is_for_swarm |= plugin::is_enabled(&settings.data_dir);
+    if !(settings.docker.is_enabled && settings.docker.is_for_swarm) {
+        boot::AWAITS_DOCKER.clear(&settings.run_dir)?;
+    } else if !boot::has_data_plane() {
+        boot::AWAITS_DOCKER.set(&settings.run_dir, "")?;
+    }
     let docker_records = (settings.docker.is_enabled).then(|| Records::open(&settings.data_dir));
     let docker_records = docker_records.transpose()?.map(Arc::new);
 
+    boot::START_ERROR.clear(&settings.run_dir)?;
     let started = Instant::now();
     let mut tasks = Supervisor::new(cancel.clone());
     let (events, _) = broadcast::channel(upkeep::EVENT_BACKLOG);
@@ -131,6 +140,23 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     let outcome = tasks.wait(cancel).await;
     info!(target: "overlay_agent", "stopped; traffic continues to flow");
     Ok(outcome?)
+}
+
+/// Deals with the rules of earlier releases, and with saved copies.
+fn take_over_rules(run_dir: &Path) -> Result<()> {
+    doctor::check_output_rules()?;
+    if !boot::RULES_CHECKED.is_set(run_dir) {
+        doctor::check_opened_chains()?;
+    }
+    Firewall::read().remove_replaced_rules();
+    boot::remove_saved_tables(run_dir);
+    Ok(boot::RULES_CHECKED.set(run_dir, "")?)
+}
+
+/// Fails if a start of this release would take rules of the host out of force, or end traffic that an earlier one lets pass.
+pub fn check_upgrade() -> Result<()> {
+    doctor::check_output_rules()?;
+    doctor::check_opened_chains()
 }
 
 fn prepare_host(settings: &Settings) -> Result<Features, DataPlaneError> {

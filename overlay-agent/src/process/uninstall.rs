@@ -14,7 +14,7 @@ use overlay_files::{FileError, if_exists};
 use overlay_model::{ClusterView, NodeId, Role};
 
 use super::lock::{LockFile, RUN_LOCK};
-use crate::{clock::unix_time, owner, upkeep::data_directory::DATA_LOCK};
+use crate::{clock::unix_time, owner, plumbing::boot, upkeep::data_directory::DATA_LOCK};
 
 /// What to remove.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -101,6 +101,9 @@ pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Unin
     let kept = remove_swarm_data(data_dir, extent)?;
     gone.extend(owner::remove_records(data_dir, run_dir)?);
 
+    for flag in boot::FLAGS {
+        flag.clear(run_dir)?;
+    }
     drop(locks);
     overlay_files::remove(&socket_path(run_dir))?;
     overlay_files::remove(&run_dir.join(RUN_LOCK))?;

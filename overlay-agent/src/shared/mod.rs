@@ -26,7 +26,7 @@ use overlay_datapath::{
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{Desired, Encap, NodeId, PeerId, TransitPools, UnderlayRoute, Vni};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 pub(crate) use self::{
     directory::{Ambiguous, Directory},
@@ -64,6 +64,8 @@ pub(crate) struct Shared {
     pub(crate) problems: Arc<Problems>,
     /// How many repairs in a row have failed. Written by the owner.
     pub(crate) failed_repairs: watch::Sender<u32>,
+    /// Says that tracked connections wait for their removal.
+    pub(crate) stale_connections: Notify,
     /// Networks for which the managers had no addresses to spare, and when.
     scarce_leases: Mutex<BTreeMap<Vni, Instant>>,
     desired: RwLock<Arc<Desired>>,
@@ -99,6 +101,8 @@ pub(crate) struct Summary {
     pub(crate) transit_pools: TransitPools,
     /// The path of published ports' clients, for IPv4 and IPv6.
     pub(crate) port_paths: [overlay_model::PortPath; 2],
+    /// Whether the host forwards IPv6 for containers.
+    pub(crate) forwards_ipv6: bool,
     /// How packets to most peers are encapsulated.
     pub(crate) encap: Encap,
     /// How long the first programming took.
@@ -143,6 +147,7 @@ impl Shared {
             drained: DrainCounts::default(),
             problems: Arc::default(),
             failed_repairs: watch::Sender::default(),
+            stale_connections: Notify::new(),
             scarce_leases: Mutex::default(),
             desired: RwLock::new(desired),
             directory: RwLock::default(),

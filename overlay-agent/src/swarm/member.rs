@@ -67,6 +67,10 @@ impl MemberError {
         }
     }
 
+    pub(super) fn is_of_host(&self) -> bool {
+        matches!(self, Self::DataPlane(_) | Self::Disk(_) | Self::Gossip(_))
+    }
+
     /// Whether the node's files do not suffice: its identity is lost or taken, or it needs a manager to finish its join.
     pub(super) fn is_incomplete(&self) -> bool {
         let needs_manager = |error: &NodeError| {

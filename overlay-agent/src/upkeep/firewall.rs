@@ -3,7 +3,7 @@
 //!
 //! Input: netlink notifications, and time. Output: commands to the owner. Ends when the owner does.
 
-use std::{future::pending, time::Duration};
+use std::{future::pending, path::Path, sync::Arc, time::Duration};
 
 use overlay_kernel::netlink::FirewallWatcher;
 use overlay_model::chain;
@@ -13,26 +13,28 @@ use tracing::debug;
 use crate::{
     owner,
     owner::{Command, Owner},
-    plumbing::{RULES_TABLE, firewall},
+    plumbing::{RULES_TABLE, boot::AWAITS_DOCKER, firewall},
+    shared::Shared,
 };
 
 /// How long to wait for more changes.
 const BURST: Duration = Duration::from_millis(50);
 
-/// Time between two looks at iptables-legacy, which sends no notifications.
+/// Time between two looks at what sends no notifications: iptables-legacy, and Docker's first start.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Tells the owner about changes.
-pub(super) async fn watch(commands: mpsc::Sender<Command>) {
+pub(super) async fn watch(commands: mpsc::Sender<Command>, shared: Arc<Shared>) {
     tokio::select! {
         () = notified(&commands) => {}
-        () = poll(&commands) => {}
+        () = poll(&commands, &shared.settings.run_dir) => {}
     }
 }
 
-async fn poll(commands: &mpsc::Sender<Command>) {
+async fn poll(commands: &mpsc::Sender<Command>, run_dir: &Path) {
     let mut known = None;
     while let Ok(now) = task::spawn_blocking(firewall::unannounced).await {
+        let now = (now, AWAITS_DOCKER.is_set(run_dir));
         if known.as_ref() != Some(&now)
             && owner::call(commands, Owner::follow_firewall).await.is_err()
         {

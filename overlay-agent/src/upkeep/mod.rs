@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `netlink` | notifications about links, addresses, routes and xfrm policies | commands to the owner |
 //! | `firewall` | notifications about nftables and forwarding; time | repairs of the gateway's rules |
+//! | `conntrack` | endpoints and ports that are gone | connection tracking without their entries |
 //! | `audit` | time; failed repairs | repairs |
 //! | `flows` | time | flow tables without expired flows |
 //! | `sockets` | backends that are gone | terminated sockets in containers |
@@ -14,6 +15,7 @@
 
 mod audit;
 mod captures;
+mod conntrack;
 pub(crate) mod data_directory;
 pub(crate) mod dns;
 mod drops;
@@ -96,7 +98,8 @@ pub(crate) async fn start(
     );
     tasks.spawn("captures", captures::watch(device_changed, commands()));
     tasks.spawn("groups", groups::track(reports, commands(), shared()));
-    tasks.spawn("firewall", firewall::watch(commands()));
+    tasks.spawn("firewall", firewall::watch(commands(), shared()));
+    tasks.spawn("conntrack", conntrack::sweep(commands(), shared()));
     tasks.spawn(
         "audit",
         audit::audit_periodically(interval, commands(), shared()),

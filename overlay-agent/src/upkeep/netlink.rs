@@ -66,6 +66,10 @@ pub(super) async fn watch(
         if let Change::LinkChanged { .. } = change {
             device_changed.notify_one();
         }
+        if change == Change::RuleChanged {
+            // It may hide the routes to containers.
+            refresh_at = Some(quiet_until);
+        }
         if note_suspect(change, &mut suspects) {
             check_at.get_or_insert_with(|| Instant::now() + DEBOUNCE);
         }
@@ -126,6 +130,7 @@ fn note_suspect(change: Change, suspects: &mut Suspects) -> bool {
         }
         Change::AddressChanged
         | Change::RouteChanged
+        | Change::RuleChanged
         | Change::NeighbourChanged { .. }
         | Change::Overrun => false,
     }
@@ -153,7 +158,10 @@ fn read(change: Change, shared: &Shared) -> Reaction {
             command: None,
             may_concern_the_underlay: !is_ours(ifindex),
         },
-        Change::AddressChanged | Change::RouteChanged | Change::Cleared { .. } => Reaction {
+        Change::AddressChanged
+        | Change::RouteChanged
+        | Change::RuleChanged
+        | Change::Cleared { .. } => Reaction {
             command: None,
             may_concern_the_underlay: true,
         },

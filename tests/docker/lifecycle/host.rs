@@ -81,7 +81,7 @@ fn the_manual_names_every_change_to_a_host_and_a_purge_undoes_them() {
     scene.sh(A, USE);
     scene.await_success(
         A,
-        "iptables-save | grep overlay; sysctl net.ipv4.ip_local_reserved_ports | grep 40000",
+        "iptables-save | grep OVERLAY; sysctl net.ipv4.ip_local_reserved_ports | grep 40000",
     );
     let in_use = describe(&scene);
     assert!(in_use.contains("table ip overlay"), "{in_use:?}");

@@ -6,6 +6,7 @@
 
 mod administrator;
 mod documents;
+mod harmless;
 mod host;
 mod manual;
 mod names;

@@ -1,5 +1,6 @@
 //! Hosts with firewalls of others, whose rules are here as these programs write them. None of them stops anything of ours.
 
+mod closed;
 mod docker_user;
 
 use std::{io::Write as _, net::SocketAddr, thread, time::Duration};

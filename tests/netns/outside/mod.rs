@@ -143,10 +143,10 @@ fn forbid_forwarding(namespace: &Namespace) -> Result<()> {
     for tool in ["iptables", "ip6tables"] {
         namespace.exec(tool, &["-P", "FORWARD", "DROP"])?;
     }
-    nft(namespace, "add table inet theirs")?;
     nft(
         namespace,
-        "add chain inet theirs f { type filter hook forward priority filter; policy drop; }",
+        "table inet theirs { chain f { type filter hook forward priority filter; policy drop; \
+         iifname ovgw accept; oifname ovgw accept; }; }",
     )
 }
 

@@ -233,15 +233,49 @@ fn a_host_that_sends_everything_into_a_vpn_still_reaches_its_containers() {
     vpn(&scene, "10.99.0.1/24");
     let namespace = scene.host.namespace();
     namespace
-        .ip(&[
-            "route add default dev vpn0 table 52",
-            "rule add pref 5270 lookup 52",
-        ])
+        .ip(&["route add default dev vpn0 table 52"])
         .expect("an exit node");
+    // Until the agent has followed the device and the route.
+    interrupt::pause(Duration::from_secs(3)).expect("not interrupted");
 
-    assert_eq!(scene.audit(), ["gateway"]);
+    namespace
+        .ip(&["rule add pref 5270 lookup 52"])
+        .expect("a rule");
 
     let transit = scene.transit("one")[0];
+    eventually(TIMEOUT, "follows the rule", || {
+        lost(namespace, transit).received == 1
+    });
     answers(Ping::new(namespace, transit)).expect("the host reaches it");
     drop(guest);
+}
+
+#[test]
+fn tracked_connections_go_soon_after_their_endpoint_and_before_the_next_one_comes() {
+    let scene = Scene::new();
+    let stays = scene.guest("stays");
+    scene.exchange_all(stays.namespace()).expect("reached");
+    let is_tracked = |addresses: &[IpAddr]| {
+        let entries = scene
+            .host
+            .namespace()
+            .exec("sh", &["-c", "conntrack -L; conntrack -L -f ipv6"]);
+        let entries = entries.expect("entries");
+        addresses
+            .iter()
+            .any(|it| entries.contains(&format!("={it} ")))
+    };
+    for (name, next) in [("one", None), ("two", Some("three"))] {
+        let (guest, transit) = (scene.guest(name), scene.transit(name));
+        scene.exchange_all(guest.namespace()).expect("reached");
+        assert!(is_tracked(&transit));
+
+        scene.host.overlay(&["detach", name]).expect("detached");
+
+        if let Some(_next) = next.map(|name| scene.guest(name)) {
+            assert!(!is_tracked(&transit));
+        }
+        eventually(TIMEOUT, "are gone", || !is_tracked(&transit));
+    }
+    assert!(is_tracked(&scene.transit("stays")));
 }

@@ -11,9 +11,10 @@ use crate::{Binaries, process};
 pub const IMAGE: &str = "box:1";
 
 /// The package's units.
-const UNITS: [&str; 3] = [
+const UNITS: [&str; 4] = [
     "overlay-agent.service",
     "overlay-docker.socket",
+    "overlay-standby.service",
     "run-overlay-bpf.mount",
 ];
 

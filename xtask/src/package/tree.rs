@@ -33,8 +33,9 @@ const COPIED: [(&str, &str); 7] = [
     ("LICENSE-MIT", DOCUMENTATION),
 ];
 
-/// Like [`COPIED`]. The sources of 0.1.0, which the upgrade tests package, lack them.
-const COPIED_SINCE_0_2: [(&str, &str); 3] = [
+/// Like [`COPIED`]. The sources of earlier releases, which the upgrade tests package, may lack them.
+const COPIED_IF_PRESENT: [(&str, &str); 4] = [
+    ("overlay-agent/package/overlay-standby.service", UNITS),
     (
         "overlay-agent/package/overlay.conf",
         "usr/lib/NetworkManager/conf.d",
@@ -83,7 +84,7 @@ impl Tree {
         ] {
             tree.copy(program, &format!("usr/bin/{name}"), 0o755)?;
         }
-        let later = COPIED_SINCE_0_2
+        let later = COPIED_IF_PRESENT
             .into_iter()
             .filter(|(file, _)| source == workspace::root() || source.join(file).exists());
         for (file, directory) in COPIED.into_iter().chain(later) {

@@ -20,6 +20,8 @@ pub(super) const FEATURES: &[&str] = &[
     "containers_reach_the_outside_where_nothing",
     "an_internal_network_has_no_external_access",
     "a_ban_ends_open_connections",
+    "a_closed_chain_gets_no_rule",
+    "a_saved_ruleset_loads",
     "the_hosts_outbound_policies_apply",
     // What a bridge does.
     "by_default_multicast_and_broadcast_stay",
@@ -71,5 +73,6 @@ pub(super) const FEATURES: &[&str] = &[
     "usual::policies_of_the_example",
     "the_tutorial_runs_as_written",
     "a_purge_undoes_them",
+    "an_unsuitable_host_keeps",
     "both_packages_have_the_same_files",
 ];

@@ -1,6 +1,6 @@
 //! The test suites: which tests each has, and which files they need.
 
-use std::{fmt, path::PathBuf};
+use std::{env, fmt, path::PathBuf};
 
 use anyhow::Result;
 use overlay_tests::{
@@ -149,7 +149,7 @@ impl Suite {
             Self::Upgrade => format!("binary(=upgrade) - test({ENCRYPTED})"),
             // Those have no use for an earlier release.
             Self::Package => {
-                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(worker::)".to_owned()
+                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(worker::) - test(harmless::)".to_owned()
             }
             Self::Engines(_) => "binary(=containers) + (binary(=stacks) & test(usual::)) \
                 + (binary(=lifecycle) - test(documents::) - test(release::)) + (binary(=package) & test(contents::))"
@@ -193,8 +193,12 @@ impl Suite {
             }
             Self::Firewalls => {
                 let debian = RootfsBuilder(tooling.install());
+                let trixie = debian.hosts_with_firewalls()?;
+                // This machine has Debian 12.
+                let trees = ["/".into(), trixie.clone(), debian.hosts_with_docker("sid")?];
                 needs.files.extend([
-                    (DOCKER_TREE, debian.hosts_with_firewalls()?),
+                    ("OVERLAY_NFT_TREES", env::join_paths(trees)?.into()),
+                    (DOCKER_TREE, trixie),
                     ("OVERLAY_IMAGE", debian.image()?),
                 ]);
             }

@@ -127,30 +127,33 @@ pub async fn serve<D: Driver>(
         .await
 }
 
-/// Stands in for the driver of Docker's swarm until `cancel`: Docker accepts the plugin, and shows `reason` for every
+/// Stands in for the driver until `cancel`: Docker accepts the plugin, and shows `reason` for every
 /// container that needs it.
 ///
 /// # Errors
 /// The socket failed.
 pub async fn refuse(
     listener: UnixListener,
-    reason: String,
+    scope: Scope,
+    reason: impl Fn() -> String + Clone + Send + Sync + 'static,
     cancel: CancellationToken,
 ) -> io::Result<()> {
     let reply = move |uri: Uri, body: Bytes| async move {
         answer(&match uri.path() {
-            "/NetworkDriver.GetCapabilities" => capabilities(Scope::Swarm),
             "/NetworkDriver.AllocateNetwork" => {
                 let call = read::<AllocateNetwork>(&body).unwrap_or_default();
                 json!({ "Options": call.options })
             }
-            "/NetworkDriver.CreateNetwork" | "/NetworkDriver.CreateEndpoint" => {
-                json!({ "Err": reason })
-            }
+            "/NetworkDriver.CreateNetwork"
+            | "/NetworkDriver.CreateEndpoint"
+            | "/NetworkDriver.Join"
+            | "/NetworkDriver.ProgramExternalConnectivity"
+            | "/IpamDriver.RequestPool"
+            | "/IpamDriver.RequestAddress" => refusal(&reason()),
             _ => json!({}),
         })
     };
-    axum::serve(listener, Router::new().fallback(reply))
+    axum::serve(listener, facts(scope).fallback(reply))
         .with_graceful_shutdown(cancel.cancelled_owned())
         .await
 }
@@ -163,7 +166,8 @@ fn capabilities(scope: Scope) -> Value {
     json!({"Scope": scope, "ConnectivityScope": "local"})
 }
 
-fn router<D: Driver>(driver: Arc<D>, scope: Scope) -> Router {
+/// The calls whose answers never change.
+fn facts<S: Clone + Send + Sync + 'static>(scope: Scope) -> Router<S> {
     let facts = [
         (
             "/Plugin.Activate",
@@ -182,11 +186,20 @@ fn router<D: Driver>(driver: Arc<D>, scope: Scope) -> Router {
         ),
         ("/IpamDriver.ReleasePool", json!({})),
     ];
-    let mut calls = Calls(Router::new());
-    for (path, fact) in facts {
-        calls = Calls(calls.0.route(path, post(async move || answer(&fact))));
-    }
-    calls
+    facts
+        .into_iter()
+        .fold(Router::new(), |router, (path, fact)| {
+            router.route(path, post(async move || answer(&fact)))
+        })
+}
+
+/// Docker looks for the first key in answers of network drivers, for the second in those of address drivers.
+fn refusal(reason: &str) -> Value {
+    json!({ "Err": reason, "Error": reason })
+}
+
+fn router<D: Driver>(driver: Arc<D>, scope: Scope) -> Router {
+    Calls(facts(scope))
         .on("/IpamDriver.RequestPool", D::request_pool)
         .on("/IpamDriver.RequestAddress", D::request_address)
         .end("/IpamDriver.ReleaseAddress", D::release_address)
@@ -273,9 +286,7 @@ impl<D: Driver> Calls<D> {
                 }
                 Err(DriverError(reason)) => {
                     info!(path, reason, "rejected Docker request");
-                    // Docker looks for the first in answers of network drivers, for the second in those of address
-                    // drivers.
-                    answer(&json!({ "Err": reason, "Error": reason }))
+                    answer(&refusal(&reason))
                 }
             }
         };

@@ -31,7 +31,7 @@ impl Waited {
             return Ok(());
         }
         if driver.agent.is_resuming() {
-            driver.agent.plane()?;
+            driver.present_plane()?;
         }
         let failure = driver.join_failure.lock().clone();
         Err(match failure {

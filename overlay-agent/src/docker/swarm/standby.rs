@@ -25,7 +25,12 @@ pub(crate) async fn stand_by(settings: &Settings, cancel: &CancellationToken) ->
         return Ok(());
     };
     error!("{REASON}");
-    let refusing = plugin::refuse(listener, REASON.to_owned(), cancel.clone());
+    let refusing = plugin::refuse(
+        listener,
+        plugin::Scope::Swarm,
+        || REASON.to_owned(),
+        cancel.clone(),
+    );
     refusing.await.context("could not answer Docker")
 }
 

@@ -14,6 +14,7 @@ const MAX_DEPTH: u32 = 16;
 /// What rules see of a packet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Packet<'a> {
+    /// Unspecified if any will do.
     pub(super) source: IpAddr,
     pub(super) destination: IpAddr,
     /// As nft names it: `tcp`, `udp`, `esp`.
@@ -38,11 +39,15 @@ pub(super) struct Dropped {
     pub(super) chain: String,
     /// The rule's text, or `policy drop`.
     pub(super) rule: String,
+    /// How many rules precede it; `None` for the policy.
+    pub(super) index: Option<usize>,
 }
 
 impl fmt::Display for Dropped {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { table, chain, rule } = self;
+        let Self {
+            table, chain, rule, ..
+        } = self;
         write!(f, "`{rule}` in chain {chain} of table {table}")
     }
 }
@@ -79,23 +84,24 @@ pub(super) fn dropped(ruleset: &Ruleset, hooks: &[&str], packet: &Packet<'_>) ->
     let mut chains = chains.filter(|it| is_base(it) && [own, "inet"].contains(&&*it.family));
     chains.find_map(|chain| match run(ruleset, chain, packet, 0) {
         Verdict::Drop(dropped) => Some(dropped),
-        Verdict::Continue if chain.drops => Some(by(chain, "policy drop")),
+        Verdict::Continue if chain.drops => Some(by(chain, None)),
         Verdict::Accept | Verdict::Continue => None,
     })
 }
 
-fn by(chain: &Chain, rule: &str) -> Dropped {
+fn by(chain: &Chain, index: Option<usize>) -> Dropped {
     Dropped {
         table: format!("{} {}", chain.family, chain.table),
         chain: chain.name.clone(),
-        rule: without_counters(rule),
+        rule: without_counters(index.map_or("policy drop", |index| &chain.rules[index])),
+        index,
     }
 }
 
 fn run(ruleset: &Ruleset, chain: &Chain, packet: &Packet<'_>, depth: u32) -> Verdict {
     // Whether the packet may have left the chain already.
     let mut may_have_left = false;
-    for rule in &chain.rules {
+    for (index, rule) in chain.rules.iter().enumerate() {
         let (matched, action) = read(rule, packet);
         if matched == Match::No {
             continue;
@@ -103,7 +109,7 @@ fn run(ruleset: &Ruleset, chain: &Chain, packet: &Packet<'_>, depth: u32) -> Ver
         let mut words = action.split_whitespace();
         let verdict = match (words.next().unwrap_or_default(), words.next()) {
             ("accept" | "queue", _) => Verdict::Accept,
-            ("drop" | "reject", _) => Verdict::Drop(by(chain, rule)),
+            ("drop" | "reject", _) => Verdict::Drop(by(chain, Some(index))),
             ("return", _) if matched == Match::Yes => return Verdict::Continue,
             ("return", _) => {
                 may_have_left = true;
@@ -272,6 +278,7 @@ fn device(value: &str, packet: &Packet<'_>, is_input: bool) -> Match {
         Some(_) | None => packet.device,
     };
     match (own, value.strip_suffix('*')) {
+        _ if value.starts_with('@') => Match::Maybe,
         (None, _) => Match::Maybe,
         (Some(own), Some(start)) => own.starts_with(start).into(),
         (Some(own), None) => (own == value).into(),
@@ -279,6 +286,9 @@ fn device(value: &str, packet: &Packet<'_>, is_input: bool) -> Match {
 }
 
 fn address(value: &str, own: IpAddr) -> Match {
+    if own.is_unspecified() {
+        return Match::Maybe;
+    }
     if let Ok(net) = value.parse::<IpNet>() {
         return net.contains(&own).into();
     }

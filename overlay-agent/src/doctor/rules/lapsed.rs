@@ -10,7 +10,10 @@ use super::{
     evaluate::{without_counters, words},
     listing::{Chain, Ruleset},
 };
-use crate::plumbing::{GATEWAY_NAME, firewall::DOCKER_USER};
+use crate::plumbing::{
+    GATEWAY_NAME,
+    firewall::{DOCKER_USER, nft_command},
+};
 
 /// A rule of iptables or of nft.
 #[derive(Debug, Default)]
@@ -182,7 +185,7 @@ fn command(ruleset: &Ruleset, base: &Chain, place: usize, rule: &Rule) -> String
             "add chain {chain} {{ type filter hook forward priority -1; }}; \
              add rule {chain} iifname {GATEWAY_NAME} ct original {ip} saddr {source} {rest}"
         );
-        return format!("nft '{}'", script.replace('\'', r"'\''"));
+        return nft_command(&script);
     }
     let number = place + 1;
     if table != "filter" && !rule.rest.iter().any(|word| word == "-o") {

@@ -57,6 +57,7 @@ impl Ruleset {
                     chain.hook = Some((*hook).to_owned());
                     chain.drops = line.contains("policy drop");
                 }
+                (2, ["comment", ..], Some(_)) if line.ends_with('"') => {}
                 (2, _, Some(chain)) => chain.rules.push(line),
                 (1, [_, name, "{"], None) => {
                     ruleset.sets.push((format!("@{name}"), String::new()));

@@ -1,6 +1,7 @@
 //! Finds firewall rules of other programs that drop overlay traffic, or are meant for it and miss it.
 
 mod evaluate;
+mod forward;
 mod lapsed;
 mod listing;
 #[cfg(test)]
@@ -20,10 +21,12 @@ use overlay_datapath::bpf::FIREWALL_ALIAS;
 use overlay_kernel::{netlink::Socket, xfrm::ESP_PORT};
 use overlay_model::{PortKey, TransitPools, transit_address};
 
+pub(crate) use self::forward::check_opened_chains;
 use super::{ok, some_of, subnets::subnets, warn};
 use crate::{
     plumbing::{
         DNS_ADDRESSES, GATEWAY_NAME, NFT, RULES_TABLE,
+        boot::has_data_plane,
         firewall::{DOCKER_USER, Firewall, listings},
         front,
     },
@@ -38,9 +41,14 @@ const RECEIVED: &[&str] = &["prerouting", "input"];
 const SENT: &[&str] = &["output", "postrouting"];
 const FORWARDED: &[&str] = &["forward"];
 
-/// Documentation addresses (RFC 5737, RFC 3849) that represent any destination on the internet.
-const ANYWHERE_V4: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
-const ANYWHERE_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1);
+/// A documentation address (RFC 5737, RFC 3849) that represents any destination on the internet.
+fn anywhere(is_v4: bool) -> IpAddr {
+    if is_v4 {
+        Ipv4Addr::new(203, 0, 113, 1).into()
+    } else {
+        Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1).into()
+    }
+}
 
 /// An arbitrary ephemeral port.
 const ANY_PORT: u16 = 50_000;
@@ -70,11 +78,7 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
     let underlay = Underlay::of(shared);
     let mut requirements = Vec::new();
     if let Some(pools) = shared.transit_pools() {
-        requirements.extend(container_requirements(
-            shared,
-            pools,
-            underlay.device.as_deref(),
-        ));
+        requirements.extend(container_requirements(shared, pools));
     }
     requirements.extend(underlay.requirements(shared, cluster));
     let checks = requirements.iter().filter_map(|requirement| {
@@ -83,7 +87,14 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
     });
     let mut checks: Vec<Check> = checks.collect();
     checks.dedup();
-    checks.extend(unseen_bans(&ruleset));
+    let firewall = Firewall::read();
+    checks.extend(forward::checks(
+        shared,
+        &ruleset,
+        &firewall,
+        underlay.device.as_deref(),
+    ));
+    checks.extend(unseen_bans(&ruleset, &firewall));
     checks.extend(flowtable(&ruleset));
     if let Some(pools) = shared.transit_pools() {
         let commands = lapsed_rules(&ruleset, &pools.iter().collect::<Vec<_>>());
@@ -122,18 +133,21 @@ fn lapsed_rules(ruleset: &Ruleset, pools: &[IpNet]) -> Vec<String> {
     commands
 }
 
-/// Fails if an earlier release lets containers pass the host's output rules, and some that are meant for them would lapse.
-pub fn check_upgrade() -> anyhow::Result<()> {
+/// Fails if an earlier release lets containers pass the host's output rules, and some that are meant for them would lapse, or a
+/// forward chain would stop them.
+pub(crate) fn check_output_rules() -> anyhow::Result<()> {
     let earlier = ["ip", "ip6"]
         .map(|family| list(&["chain", family, RULES_TABLE, "copies"]).unwrap_or_default());
     let pools: Vec<IpNet> = earlier.concat().split(' ').flat_map(str::parse).collect();
-    if pools.is_empty() {
+    if pools.is_empty() || !has_data_plane() {
         return Ok(());
     }
-    let commands = lapsed_rules(&foreign_rules().unwrap_or_default(), &pools);
+    let ruleset = foreign_rules().unwrap_or_default();
+    let mut commands = lapsed_rules(&ruleset, &pools);
+    commands.extend(forward::first_openings(&ruleset, &pools));
     anyhow::ensure!(
         commands.is_empty(),
-        "the upgrade has stopped, and has changed nothing: with this release, {LAPSED}. Add these rules, save them with \
+        "the upgrade has stopped, and has changed nothing: with this release, {LAPSED}, and its forward rules do. Add these rules, save them with \
          the others, and try again:\n{}",
         commands.join("\n")
     );
@@ -163,8 +177,7 @@ fn flowtable(ruleset: &Ruleset) -> Option<Check> {
 }
 
 /// Rules that are meant for forwarded packets, and miss ours.
-fn unseen_bans(ruleset: &Ruleset) -> impl Iterator<Item = Check> {
-    let firewall = Firewall::read();
+fn unseen_bans(ruleset: &Ruleset, firewall: &Firewall) -> impl Iterator<Item = Check> {
     let for_docker = firewall.bans().filter(|rule| unseen::names_docker(rule));
     let found = [
         (
@@ -319,22 +332,14 @@ fn report(requirement: &Requirement<'_>, rule: &Dropped) -> Check {
     warn(NAME, detail, requirement.remedy.clone())
 }
 
-fn container_requirements<'a>(
-    shared: &'a Shared,
-    pools: TransitPools,
-    underlay: Option<&'a str>,
-) -> Vec<Requirement<'a>> {
+fn container_requirements(shared: &Shared, pools: TransitPools) -> Vec<Requirement<'_>> {
     let mut requirements = Vec::new();
     for pool in pools.iter() {
         let Some(container) = transit_address(pool, 1) else {
             continue;
         };
         let is_ipv4 = container.is_ipv4();
-        let [host, anywhere]: [IpAddr; 2] = if is_ipv4 {
-            [DNS_ADDRESSES[0], ANYWHERE_V4.into()]
-        } else {
-            [DNS_ADDRESSES[1], ANYWHERE_V6.into()]
-        };
+        let host = DNS_ADDRESSES[usize::from(!is_ipv4)];
         let from_container = Packet {
             source: container,
             destination: host,
@@ -360,21 +365,6 @@ fn container_requirements<'a>(
                 source: host,
                 destination: container,
                 is_received: false,
-                is_established: false,
-                ..from_container
-            },
-        });
-        requirements.push(Requirement {
-            impact: "containers have no outside access",
-            remedy: allow(&format!(
-                "with `iifname {GATEWAY_NAME}` (iptables: `-i {GATEWAY_NAME}`)"
-            )),
-            hooks: FORWARDED,
-            packet: Packet {
-                source: disguised(container),
-                destination: anywhere,
-                port: Some(443),
-                forwarded_to: underlay.or(Some("")),
                 is_established: false,
                 ..from_container
             },
@@ -417,16 +407,11 @@ impl Underlay {
         let this = shared.desired().this;
         let routes = shared.summary().underlay_routes.clone();
         let first = routes.first_key_value();
-        let anywhere: IpAddr = if this.is_ipv4() {
-            ANYWHERE_V4.into()
-        } else {
-            ANYWHERE_V6.into()
-        };
         let name = || {
             let mut socket = Socket::open().ok()?;
             let ifindex = match first {
                 Some((_, route)) => route.ifindex,
-                None => socket.lookup(anywhere, None).ok()?.ifindex,
+                None => socket.lookup(anywhere(this.is_ipv4()), None).ok()?.ifindex,
             };
             Some(socket.link_by_index(ifindex).ok()?.name)
         };

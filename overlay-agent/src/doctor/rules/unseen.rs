@@ -5,7 +5,10 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::{evaluate::without_counters, listing::Ruleset};
-use crate::plumbing::{GATEWAY_NAME, firewall::DOCKER_USER};
+use crate::plumbing::{
+    GATEWAY_NAME,
+    firewall::{DOCKER_USER, OWN_CHAIN},
+};
 
 /// The rules in chains named [`DOCKER_USER`] at another hook. fail2ban makes one if it uses nftables.
 pub(super) fn in_namesakes(ruleset: &Ruleset) -> Vec<String> {
@@ -34,8 +37,7 @@ pub(super) fn names_docker(rule: &str) -> bool {
 /// Bans behind the rules that accept all packets of the gateway.
 pub(super) fn behind_gateway(ruleset: &Ruleset) -> Vec<String> {
     let own = format!("oifname \"{GATEWAY_NAME}\"");
-    let is_own =
-        |rule: &String| rule.starts_with(&own) && rule.contains("accept") && !rule.contains("addr");
+    let is_own = |rule: &String| rule.starts_with(&own) && rule.ends_with(OWN_CHAIN);
     let chains = ruleset.chains.iter();
     let rules = chains
         .filter(|chain| chain.name == "FORWARD")

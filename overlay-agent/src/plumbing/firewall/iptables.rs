@@ -1,38 +1,24 @@
-//! The chain `FORWARD` of iptables. Our rules are not in `DOCKER-USER`: many of the administrator's end with `RETURN`, and
-//! ufw-docker flushes it.
+//! Reads and writes the tables of iptables, in both of its backends.
 
 use std::{fs, io};
 
 use serde_json::Value;
 
-use super::COMMENT;
+use super::{
+    Opening,
+    placement::{Chains, DOCKER_USER, ISOLATION, OWN_CHAIN, is_former, jumps},
+};
 use crate::plumbing::{
     gateway::{NEAR, front},
     nft::{self, RulesError},
 };
-
-pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
-
-/// The beginnings of targets that refuse what nothing before them has accepted: plain ones, ufw's and firewalld's.
-const ENDS: [&str; 6] = [
-    "DROP",
-    "REJECT",
-    "ufw-after-",
-    "ufw6-after-",
-    "FORWARD_ZONES",
-    "FORWARD_POLICIES",
-];
 
 /// The table `filter` of one backend and family.
 #[derive(Debug)]
 pub(super) struct Filter {
     program: &'static str,
     pub(super) is_v4: bool,
-    /// The rules of `FORWARD`, as arguments.
-    forward: Vec<String>,
-    drops: bool,
-    /// The rules in `DOCKER-USER` that may stop a packet.
-    pub(super) bans: Vec<String>,
+    chains: Chains,
 }
 
 impl Filter {
@@ -44,60 +30,86 @@ impl Filter {
 
     fn read(program: &'static str, is_v4: bool) -> Option<Self> {
         let listing = list(program, "FORWARD")?;
-        let forward = rules_of(&listing, "FORWARD");
-        let bans = jump(&forward).and_then(|_| list(program, DOCKER_USER));
-        let mut bans = rules_of(&bans.unwrap_or_default(), DOCKER_USER);
-        bans.retain(|rule| !rule.ends_with("-j RETURN") && !rule.ends_with("-j ACCEPT"));
+        let rules = |chain| Some(rules_of(&list(program, chain)?, chain));
+        let has_docker = listing.contains("-j DOCKER");
+        let chains = Chains {
+            forward: rules_of(&listing, "FORWARD"),
+            drops: listing.contains("-P FORWARD DROP"),
+            user: rules(DOCKER_USER),
+            isolation: has_docker.then(|| rules(ISOLATION[0])).flatten(),
+            own: rules(OWN_CHAIN),
+        };
         Some(Self {
             program,
             is_v4,
-            forward,
-            drops: listing.contains("-P FORWARD DROP"),
-            bans,
+            chains,
         })
+    }
+
+    /// The rules in `DOCKER-USER` that may stop a packet.
+    pub(super) fn bans(&self) -> impl Iterator<Item = &String> {
+        let rules = self.chains.user.iter().flatten();
+        rules.filter(|rule| !rule.ends_with("-j RETURN") && !rule.ends_with("-j ACCEPT"))
     }
 
     pub(super) fn is_in_nftables(&self) -> bool {
         self.program.ends_with("-nft")
     }
 
-    /// The new rules come first, so that no packet is lost while they move.
-    pub(super) fn accept_gateway(&self) -> io::Result<()> {
-        let wanted = ["-i", "-o"].map(|side| format!("{side} {NEAR} {}", ending()));
-        let (early, late) = self.forward.split_at(jump(&self.forward).unwrap_or(0));
-        if let Some(place) = place(&self.forward, self.drops) {
-            for rule in wanted.iter().filter(|rule| !late.contains(rule)) {
-                run(
-                    self.program,
-                    &format!("--insert FORWARD {} {rule}", place + 1),
-                )?;
-            }
-        }
-        let outdated = late.iter().filter(|rule| !wanted.contains(rule));
-        self.delete_own(early.iter().chain(outdated))?;
-        if jump(&self.forward).is_some() && self.raw_rule("--check").is_err() {
-            self.raw_rule("--insert")?;
+    pub(super) fn has_former_rules(&self) -> bool {
+        self.chains.forward.iter().any(|rule| is_former(rule))
+    }
+
+    /// What the administrator has to add, if `FORWARD` is closed and the agent leaves it so.
+    pub(super) fn opening(&self, has_docker_run: bool) -> Option<Opening> {
+        let Self {
+            program, chains, ..
+        } = self;
+        let number = chains
+            .end()
+            .filter(|_| chains.stays_closed(has_docker_run))?
+            + 1;
+        let command = |rule| format!("{program} -I FORWARD {number} {rule}");
+        Some(Opening {
+            chain: format!("chain FORWARD of {program}"),
+            commands: jumps("ACCEPT").map(command).into(),
+        })
+    }
+
+    pub(super) fn accept_gateway(&self, has_docker_run: bool) -> io::Result<()> {
+        let wanted = self.chains.with_ours(has_docker_run);
+        self.restore("filter", &self.chains.changes(&wanted))?;
+        if wanted.behind_docker().is_some() {
+            self.set_raw_rule(true)?;
         }
         Ok(())
     }
 
     /// Docker 28 drops packets for its containers' own addresses before connection tracking. Our published ports keep their
-    /// clients' addresses, so their replies need an exception.
-    fn raw_rule(&self, command: &str) -> io::Result<String> {
-        let (front, ending) = (front(self.is_v4), ending());
-        run(
-            self.program,
-            &format!("--table raw {command} PREROUTING -s {front} -i {NEAR} {ending}"),
-        )
+    /// clients' addresses, so their replies need an exception. Returns whether anything has changed.
+    fn set_raw_rule(&self, is_wanted: bool) -> io::Result<bool> {
+        let front = ipnet::IpNet::from(front(self.is_v4));
+        let rule = format!("-s {front} -i {NEAR} -j ACCEPT");
+        let mut present = Vec::new();
+        if programs("raw").any(|(program, _)| program == self.program) {
+            let listing = run(self.program, "--table raw --list-rules PREROUTING")?;
+            present = rules_of(&listing, "PREROUTING");
+        }
+        let outdated = (present.iter()).filter(|it| is_former(it) || **it == rule && !is_wanted);
+        let mut commands: Vec<_> = outdated.map(|it| format!("-D PREROUTING {it}")).collect();
+        if is_wanted && !present.contains(&rule) {
+            commands.push(format!("-I PREROUTING {rule}"));
+        }
+        self.restore("raw", &commands)
     }
 
     pub(super) fn remove_rules(&self) -> io::Result<Option<String>> {
-        let had_raw = self.raw_rule("--delete").is_ok();
+        let changes = self.chains.changes(&self.chains.without_ours());
+        let (had_filter, had_raw) = (self.restore("filter", &changes)?, self.set_raw_rule(false)?);
         if had_raw && self.is_in_nftables() {
             self.remove_empty_raw().map_err(io::Error::other)?;
         }
-        let had_any = self.delete_own(self.forward.iter())? || had_raw;
-        Ok(had_any.then(|| format!("rules of {}", self.program)))
+        Ok((had_filter || had_raw).then(|| format!("rules of {}", self.program)))
     }
 
     /// iptables has made the table for our rule, and does not remove it.
@@ -116,48 +128,28 @@ impl Filter {
         Ok(())
     }
 
-    fn delete_own<'a>(&self, rules: impl Iterator<Item = &'a String>) -> io::Result<bool> {
-        let mut own = rules.filter(|rule| rule.ends_with(&ending()));
-        own.try_fold(false, |_, rule| {
-            run(self.program, &format!("--delete FORWARD {rule}")).map(|_| true)
-        })
+    /// Executes the commands as one transaction, so that no packet is lost while rules move. False if there are none.
+    fn restore(&self, table: &str, commands: &[String]) -> io::Result<bool> {
+        if commands.is_empty() {
+            return Ok(false);
+        }
+        let script = format!("*{table}\n{}\nCOMMIT\n", commands.join("\n"));
+        let program = format!("{}-restore", self.program);
+        super::run(&program, "--wait 5 --noflush", &script).map(|_| true)
     }
 }
 
-/// How many rules come before ours; `None` if the chain needs none, or the administrator's own accept what may pass.
-fn place(forward: &[String], drops: bool) -> Option<usize> {
-    if let Some(jump) = jump(forward) {
-        return Some(jump + 1);
+/// The rules of iptables-legacy that concern ours. They change without a notification.
+pub(super) fn legacy_rules() -> Vec<String> {
+    let mut rules = Vec::new();
+    for (program, _) in legacy_programs("filter") {
+        let listing = run(program, "--list-rules").unwrap_or_default();
+        let lines = listing
+            .lines()
+            .filter(|it| it.contains("FORWARD") || it.contains("DOCKER-"));
+        rules.extend(lines.map(str::to_owned));
     }
-    let is_theirs = |rule: &String| {
-        rule.contains(NEAR) && rule.ends_with("-j ACCEPT") && !rule.ends_with(&ending())
-    };
-    let is_end = |rule: &String| {
-        let target = rule.strip_prefix("-j ").unwrap_or_default();
-        ENDS.iter().any(|end| target.starts_with(end))
-    };
-    let end = forward
-        .iter()
-        .position(is_end)
-        .or(drops.then_some(forward.len()));
-    end.filter(|_| !forward.iter().any(is_theirs))
-}
-
-/// The place of the last rule that leads to `DOCKER-USER`.
-fn jump(forward: &[String]) -> Option<usize> {
-    let jump = format!("-j {DOCKER_USER}");
-    forward.iter().rposition(|rule| rule.ends_with(&jump))
-}
-
-/// Of our rules, as iptables lists them.
-fn ending() -> String {
-    format!("-m comment --comment {COMMENT} -j ACCEPT")
-}
-
-/// What may change without a notification.
-pub(crate) fn unannounced() -> Vec<Option<String>> {
-    let lists = |(program, _)| ["FORWARD", DOCKER_USER].map(|chain| list(program, chain));
-    legacy_programs("filter").flat_map(lists).collect()
+    rules
 }
 
 /// Each program that has this table, with its rules.
@@ -194,40 +186,5 @@ fn rules_of(listing: &str, chain: &str) -> Vec<String> {
 }
 
 fn run(program: &str, arguments: &str) -> io::Result<String> {
-    super::run(program, &format!("--wait 5 {arguments}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn our_rules_follow_the_bans_and_precede_what_drops_all() {
-        let of = |rules: &[&str], drops| {
-            place(
-                &rules.iter().map(ToString::to_string).collect::<Vec<_>>(),
-                drops,
-            )
-        };
-        let ban = "-s 192.0.2.9/32 -j DROP";
-
-        assert_eq!(of(&[ban], false), None);
-        assert_eq!(of(&[ban, "-j BLOCKED"], true), Some(2));
-        assert_eq!(
-            of(&[ban, "-j DOCKER-USER", "-j DOCKER-FORWARD"], true),
-            Some(2)
-        );
-        assert_eq!(
-            of(&["-j ufw-before-forward", "-j ufw-after-forward"], true),
-            Some(1)
-        );
-        assert_eq!(
-            of(
-                &[ban, "-j REJECT --reject-with icmp-host-prohibited"],
-                false
-            ),
-            Some(1)
-        );
-        assert_eq!(of(&["-i ovgw -p tcp -j ACCEPT"], true), None);
-    }
+    super::run(program, &format!("--wait 5 {arguments}"), "")
 }

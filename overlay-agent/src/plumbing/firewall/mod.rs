@@ -1,39 +1,62 @@
-//! The forward chains of other programs. The kernel runs all of them and one drop is final, so each that drops what it does
-//! not know gets two rules that accept the gateway's packets, behind the administrator's bans.
+//! The forward chains of other programs. The kernel runs all of them and one drop is final. The agent accepts the gateway's
+//! packets only where Docker accepts its containers': in iptables behind Docker's rules, and in firewalld.
 
 mod iptables;
 mod nftables;
+mod placement;
 
-use std::{io, process::Command};
+use std::{
+    io::{self, Write as _},
+    process::Command,
+};
 
+use nix::net::if_::if_nametoindex;
 use overlay_kernel::netlink::with_host_files;
 
-pub(crate) use self::iptables::{DOCKER_USER, listings, unannounced};
 use self::{iptables::Filter, nftables::ForwardChain};
+pub(crate) use self::{
+    iptables::listings,
+    placement::{DOCKER_USER, OWN_CHAIN},
+};
+use super::forwarding;
 
-/// The comment of our rules.
+/// The comment of our rule in firewalld's chain, and of all that 0.4.0 has added to others' chains.
 const COMMENT: &str = "overlay";
 
 #[derive(Debug)]
 pub(crate) struct Firewall {
     filters: Vec<Filter>,
     chains: Vec<ForwardChain>,
+    has_docker_run: bool,
+}
+
+/// The commands with which an administrator lets the gateway's packets pass a chain.
+#[derive(Debug)]
+pub(crate) struct Opening {
+    pub(crate) chain: String,
+    pub(crate) commands: Vec<String>,
 }
 
 impl Firewall {
     pub(crate) fn read() -> Self {
+        // First, as Docker writes its rules before it creates a bridge.
+        let has_docker_run = has_docker_run();
         let filters = Filter::all();
         let chains = ForwardChain::all(|is_v4| {
             filters
                 .iter()
                 .any(|it| it.is_v4 == is_v4 && it.is_in_nftables())
         });
-        Self { filters, chains }
+        Self {
+            filters,
+            chains,
+            has_docker_run,
+        }
     }
 
     /// The rules in `DOCKER-USER` that may stop a packet.
     pub(crate) fn bans(&self) -> impl Iterator<Item = &String> {
-        self.filters.iter().flat_map(|filter| &filter.bans)
+        self.filters.iter().flat_map(Filter::bans)
     }
 
     /// For IPv4 and IPv6: whether there are such rules, or an nftables chain for bans.
@@ -41,35 +64,100 @@ impl Firewall {
         [true, false].map(|is_v4| {
             self.filters
                 .iter()
-                .any(|it| it.is_v4 == is_v4 && !it.bans.is_empty())
+                .any(|it| it.is_v4 == is_v4 && it.bans().next().is_some())
                 || self.chains.iter().any(|chain| chain.is_for_bans(is_v4))
         })
     }
 
-    /// `overlay doctor` names a chain that still drops the gateway's packets.
-    pub(super) fn accept_gateway(&self) {
-        let filters = self.filters.iter().map(Filter::accept_gateway);
-        let chains = self.chains.iter().map(ForwardChain::accept_gateway);
-        for error in filters.chain(chains).filter_map(Result::err) {
+    /// False after a failure. `overlay doctor` names a chain that still drops the gateway's packets.
+    pub(super) fn accept_gateway(&self) -> bool {
+        let filters = (self.filters.iter()).map(|it| it.accept_gateway(self.has_docker_run));
+        let firewalld = self.chains.iter().filter(|chain| chain.is_firewalld());
+        let results = filters.chain(firewalld.map(ForwardChain::open_firewalld));
+        let errors: Vec<_> = results.filter_map(Result::err).collect();
+        for error in &errors {
             tracing::warn!(%error, "could not open the host's firewall for containers; run `overlay doctor`");
+        }
+        errors.is_empty()
+    }
+
+    /// For the closed chains of iptables-legacy, which nft does not list.
+    pub(crate) fn legacy_openings(&self) -> impl Iterator<Item = Opening> {
+        self.openings(|filter| !filter.is_in_nftables())
+    }
+
+    /// For those of both backends.
+    pub(crate) fn iptables_openings(&self) -> impl Iterator<Item = Opening> {
+        self.openings(|_| true)
+    }
+
+    /// For the chains that 0.4.0 has opened, and this release does not.
+    pub(crate) fn former_openings(&self) -> impl Iterator<Item = Opening> {
+        let chains = self
+            .of_administrator()
+            .filter_map(ForwardChain::former_opening);
+        self.openings(Filter::has_former_rules).chain(chains)
+    }
+
+    fn openings(&self, is_wanted: fn(&Filter) -> bool) -> impl Iterator<Item = Opening> {
+        (self.filters.iter())
+            .filter(move |it| is_wanted(it) && (it.is_v4 || forwarding::is_on(false)))
+            .filter_map(|it| it.opening(self.has_docker_run))
+    }
+
+    fn of_administrator(&self) -> impl Iterator<Item = &ForwardChain> {
+        self.chains.iter().filter(|chain| !chain.is_firewalld())
+    }
+
+    /// Removes the rules of 0.4.0 that the administrator has replaced.
+    pub(crate) fn remove_replaced_rules(&self) {
+        let replaced = self
+            .of_administrator()
+            .filter(|it| it.former_opening().is_none());
+        for name in removed(replaced.map(ForwardChain::remove_rules)) {
+            tracing::info!("removed an earlier release's {name}");
         }
     }
 
     /// Returns the names of what was removed.
     pub(super) fn remove_rules(&self) -> Vec<String> {
         let filters = self.filters.iter().map(Filter::remove_rules);
-        let removed = filters.chain(self.chains.iter().map(ForwardChain::remove_rules));
-        let warn = |error: &io::Error| tracing::warn!(%error, "could not remove the firewall rules with the comment `{COMMENT}`");
-        removed
-            .filter_map(|removed| removed.inspect_err(warn).ok()?)
-            .collect()
+        removed(filters.chain(self.chains.iter().map(ForwardChain::remove_rules)))
     }
 }
 
-/// The output of a program of the host. `arguments` are separated by spaces.
-fn run(program: &str, arguments: &str) -> io::Result<String> {
+fn removed(results: impl Iterator<Item = io::Result<Option<String>>>) -> Vec<String> {
+    let warn =
+        |error: &io::Error| tracing::warn!(%error, "could not remove the agent's firewall rules");
+    results
+        .filter_map(|it| it.inspect_err(warn).ok()?)
+        .collect()
+}
+
+/// Docker's bridges stay until a reboot.
+fn has_docker_run() -> bool {
+    ["docker0", "docker_gwbridge"]
+        .into_iter()
+        .any(|name| if_nametoindex(name).is_ok())
+}
+
+/// What [`Firewall::read`] depends on besides nftables.
+pub(crate) fn unannounced() -> impl Eq + Send {
+    (has_docker_run(), iptables::legacy_rules())
+}
+
+/// The line for a shell that has nft execute a script.
+pub(crate) fn nft_command(script: &str) -> String {
+    format!("nft '{}'", script.replace('\'', r"'\''"))
+}
+
+/// The output of a program of the host. `arguments` are separated by spaces, and `input` must fit into a pipe.
+fn run(program: &str, arguments: &str, input: &str) -> io::Result<String> {
+    let (reader, mut writer) = io::pipe()?;
+    writer.write_all(input.as_bytes())?;
+    drop(writer);
     let mut command = Command::new(program);
-    command.args(arguments.split(' '));
+    command.args(arguments.split(' ')).stdin(reader);
     // Docker's managed plugin has no iptables, and only the host's is sure to understand the host's rules.
     let output = match command.output() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {

@@ -1,10 +1,10 @@
-//! Base chains at the forward hook that iptables does not manage.
+//! Base chains at the forward hook that iptables does not manage. Docker opens only firewalld's, and so does the agent.
 
 use std::{io, ops::Range};
 
 use serde_json::{Value, json};
 
-use super::{COMMENT, run};
+use super::{COMMENT, Opening, nft_command, run};
 use crate::plumbing::{RULES_TABLE, gateway::NEAR, nft};
 
 /// Priorities of chains for bans, such as fail2ban's. Lower ones are those of `mangle` and of kube-proxy.
@@ -13,20 +13,14 @@ const EARLY: Range<i64> = -99..0;
 /// The name of its table. Those that begin with it stop all traffic on purpose, during a reload or in panic mode.
 const FIREWALLD: &str = "firewalld";
 
+/// As nft lists it.
 #[derive(Debug)]
-pub(super) struct ForwardChain {
-    /// As nft lists them.
-    chain: Value,
-    rules: Vec<Value>,
-    /// Whether its table also limits what the host sends, as the kill switch of a VPN does.
-    limits_output: bool,
-}
+pub(super) struct ForwardChain(Value);
 
 impl ForwardChain {
     /// `has_iptables` says whether iptables reads its table for IPv4, or for IPv6.
     pub(super) fn all(has_iptables: impl Fn(bool) -> bool) -> Vec<Self> {
-        let chains = list(&["chains"], "chain");
-        let read = |chain: &Value| {
+        let is_wanted = |chain: &Value| {
             let [family, table, name] = names(chain);
             let is_foreign = match family {
                 "ip" | "ip6" => {
@@ -35,70 +29,71 @@ impl ForwardChain {
                 _ => family == "inet",
             };
             let is_block = table != FIREWALLD && table.starts_with(FIREWALLD);
-            (chain["hook"] == "forward" && is_foreign && !is_block && table != RULES_TABLE).then(
-                || Self {
-                    chain: chain.clone(),
-                    rules: list(&["chain", family, table, name], "rule"),
-                    limits_output: chains.iter().any(|other| {
-                        names(other)[..2] == [family, table]
-                            && other["hook"] == "output"
-                            && other["policy"] == "drop"
-                    }),
-                },
-            )
+            chain["hook"] == "forward" && is_foreign && !is_block && table != RULES_TABLE
         };
-        chains.iter().filter_map(read).collect()
+        let chains = list(&["chains"], "chain").into_iter();
+        chains.filter(is_wanted).map(Self).collect()
     }
 
     pub(super) fn is_for_bans(&self, is_v4: bool) -> bool {
-        self.chain["family"] != if is_v4 { "ip6" } else { "ip" }
-            && self.chain["prio"]
+        self.0["family"] != if is_v4 { "ip6" } else { "ip" }
+            && self.0["prio"]
                 .as_i64()
                 .is_some_and(|priority| EARLY.contains(&priority))
     }
 
-    /// Leaves a chain alone that accepts packets of the gateway already, whoever wrote that.
-    pub(super) fn accept_gateway(&self) -> io::Result<()> {
-        let end = self.rules.iter().find(|rule| {
-            kinds(rule).any(is_refusal)
-                && kinds(rule).all(|kind| is_refusal(kind) || ["counter", "log"].contains(&kind))
-        });
-        let knows_gateway =
-            |rule: &Value| rule["expr"].to_string().contains(NEAR) && !kinds(rule).any(is_refusal);
-        if end.is_none() && self.chain["policy"] != "drop" || self.rules.iter().any(knows_gateway) {
+    pub(super) fn is_firewalld(&self) -> bool {
+        self.0["table"] == FIREWALLD
+    }
+
+    /// Slow beside a block list: nft may fetch all sets of the table.
+    fn rules(&self) -> Vec<Value> {
+        let [family, table, name] = names(&self.0);
+        list(&["chain", family, table, name], "rule")
+    }
+
+    /// Lets containers out. firewalld itself decides about replies, and about clients after DNAT.
+    pub(super) fn open_firewalld(&self) -> io::Result<()> {
+        if self.rules().iter().any(admits_gateway) {
             return Ok(());
         }
-        // firewalld refuses packets in the chains of its zones.
-        let before = if self.is_firewalld() {
-            self.rules.first()
-        } else {
-            end
-        };
-        let commands = ["iifname", "oifname"].map(|side| {
-            let mut expressions = vec![json!({"match": {"op": "==", "left": {"meta": {"key": side}}, "right": NEAR}})];
-            if self.limits_output && side == "iifname" {
-                let states = ["established", "related"];
-                expressions.push(json!({"match": {"op": "in", "left": {"ct": {"key": "state"}}, "right": states}}));
-            }
-            expressions.push(json!({"accept": null}));
-            let [family, table, chain] = names(&self.chain);
-            let mut rule = json!({"family": family, "table": table, "chain": chain, "comment": COMMENT, "expr": expressions});
-            let Some(before) = before else {
-                return json!({"add": {"rule": rule}});
-            };
-            rule["handle"] = before["handle"].clone();
-            json!({"insert": {"rule": rule}})
-        });
-        match nft::execute(&commands) {
-            Err(error) if self.is_firewalld() && error.to_string().contains("not permitted") => {
-                join_zone()
-            }
-            executed => executed.map_err(io::Error::other),
+        let [family, table, chain] = names(&self.0);
+        let rule = format!("iifname {NEAR} accept comment \"{COMMENT}\"");
+        match nft::load(&format!("insert rule {family} {table} {chain} {rule}\n")) {
+            Err(error) if error.to_string().contains("not permitted") => join_zone(),
+            loaded => loaded.map_err(io::Error::other),
         }
     }
 
+    /// The rules that 0.4.0 has added, unless the administrator has since said what of the gateway may pass.
+    pub(super) fn former_opening(&self) -> Option<Opening> {
+        let (own, theirs): (Vec<_>, Vec<_>) = self.rules().into_iter().partition(is_ours);
+        if own.is_empty() || theirs.iter().any(admits_gateway) {
+            return None;
+        }
+        let [family, table, chain] = names(&self.0);
+        let command = |rule: &Value| {
+            let side = rule["expr"][0]["match"]["left"]["meta"]["key"].as_str();
+            let has_states = kinds(rule).filter(|kind| *kind == "match").count() > 1;
+            nft_command(&format!(
+                "add rule {family} {table} {chain} position {} {} {NEAR} {}accept",
+                rule["handle"],
+                side.unwrap_or_default(),
+                if has_states {
+                    "ct state established,related "
+                } else {
+                    ""
+                }
+            ))
+        };
+        Some(Opening {
+            chain: format!("chain {chain} of table {family} {table}"),
+            commands: own.iter().map(command).collect(),
+        })
+    }
+
     pub(super) fn remove_rules(&self) -> io::Result<Option<String>> {
-        let own = self.rules.iter().filter(|rule| rule["comment"] == COMMENT);
+        let own = self.rules().into_iter().filter(is_ours);
         let commands: Vec<Value> = own.map(|rule| json!({"delete": {"rule": rule}})).collect();
         if commands.is_empty() {
             let has_left = self.is_firewalld()
@@ -106,15 +101,19 @@ impl ForwardChain {
             return Ok(has_left.then(|| format!("interface {NEAR} in zone {ZONE} of firewalld")));
         }
         nft::execute(&commands).map_err(io::Error::other)?;
-        let [family, table, name] = names(&self.chain);
+        let [family, table, name] = names(&self.0);
         Ok(Some(format!(
             "rules in chain {name} of table {family} {table}"
         )))
     }
+}
 
-    fn is_firewalld(&self) -> bool {
-        self.chain["table"] == FIREWALLD
-    }
+fn is_ours(rule: &Value) -> bool {
+    rule["comment"] == COMMENT && admits_gateway(rule)
+}
+
+fn admits_gateway(rule: &Value) -> bool {
+    rule["expr"].to_string().contains(NEAR) && !kinds(rule).any(is_refusal)
 }
 
 /// It accepts everything, as the zone of Docker's bridges does.
@@ -138,6 +137,7 @@ fn firewalld(call: &str) -> io::Result<String> {
         &format!(
             "--timeout=5 --auto-start=no call {NAME} /org/fedoraproject/FirewallD1 {NAME}.zone {call}"
         ),
+        "",
     )
 }
 

@@ -148,6 +148,7 @@ impl Table {
             format!("{ip} daddr {front} oifname \"{NEAR}\" goto true_destination"),
             // If the route is missing, packets for containers must not leave elsewhere.
             format!("{ip} daddr {pool} oifname != \"{NEAR}\" drop"),
+            format!("{ip} daddr {front} drop"),
         ]);
         chains.extend([
             ("true_destination", None, destination),

@@ -198,6 +198,8 @@ fn read(objects: &[Value]) -> Listed {
     let mut hasher = DefaultHasher::new();
     for object in objects {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        // A saved copy that is loaded in its place has another handle.
+        object["table"]["handle"].as_u64().hash(&mut hasher);
         if let Some(chain) = object.get("chain") {
             comments.entry(text(&chain["name"])).or_default();
             for key in ["name", "type", "hook", "prio", "policy"] {

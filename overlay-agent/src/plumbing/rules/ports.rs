@@ -3,7 +3,10 @@
 //! NAT keeps the port, by which the programs find the service. Where Docker's forward rules would see the task's port, it is
 //! written into the packet for as long as they look.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use overlay_model::{Forwarded, PortKey, Protocol};
 
@@ -32,7 +35,7 @@ pub(super) fn chains(is_v4: bool, forwarded: &Forwarded) -> Vec<Chain> {
         .ports
         .iter()
         .filter(|(key, seen)| key.port != **seen && key.protocol != Protocol::Sctp);
-    let pairs = moved.clone().flat_map(|(key, seen)| {
+    let pairs = moved.flat_map(|(key, seen)| {
         let pairs = key.ports().zip(*seen..=u16::MAX);
         pairs.map(|(published, seen)| (*key, format!("{published} : {seen}")))
     });
@@ -49,15 +52,11 @@ pub(super) fn chains(is_v4: bool, forwarded: &Forwarded) -> Vec<Chain> {
                 )
             })
         });
-    let restore = sets(is_v4, moved.map(|(key, _)| range(key)))
+    // Not limited to the moved ports: before 1.0.7, nft cannot read its own listing of such a match.
+    let protocols: BTreeSet<Protocol> = maps.iter().map(|(protocol, ..)| *protocol).collect();
+    let restore = protocols
         .into_iter()
-        .flat_map(|(protocol, _, ports)| {
-            set_port(
-                protocol,
-                &format!("{PUBLISHED} {ports} "),
-                &format!("dport set {PUBLISHED}"),
-            )
-        });
+        .flat_map(|protocol| set_port(protocol, "", &format!("dport set {PUBLISHED}")));
     let local = if is_v4 || forwarded.has_ipv6 {
         vec![format!("dnat to {front}")]
     } else {

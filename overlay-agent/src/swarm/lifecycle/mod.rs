@@ -68,6 +68,8 @@ struct ResumeError {
     error: ApiError,
     /// See [`MemberError::is_incomplete`].
     is_incomplete: bool,
+    /// Whether the cause is this host's kernel, files or ports.
+    is_stuck: bool,
 }
 
 #[derive(Debug)]
@@ -138,6 +140,15 @@ impl Lifecycle {
         }
     }
 
+    /// Whether this member cannot start, and waiting for other nodes or for Docker would not help.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.resume_error
+            .borrow()
+            .as_ref()
+            .is_some_and(|it| it.is_stuck)
+            && self.disk().has_node()
+    }
+
     /// Access to the swarm as a manager.
     pub(crate) fn manager_access(&self) -> Result<Arc<Access>, ApiError> {
         let access = self.access()?;
@@ -155,6 +166,7 @@ impl Lifecycle {
         let resume_error = self.resume().await.err().map(|error| ResumeError {
             error: self.describe_failure(&error),
             is_incomplete: error.is_incomplete(),
+            is_stuck: error.is_of_host() && !self.disk().is_locked(),
         });
         let before = self.resume_error.send_replace(resume_error.clone());
         // The first failure may be a lock that Docker's key opens in a moment.

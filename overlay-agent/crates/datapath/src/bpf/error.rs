@@ -61,6 +61,10 @@ pub enum Error {
     )]
     RealTime { kernel: String },
     #[error(
+        "this host does not permit eBPF programs; the agent cannot run in an unprivileged container, such as LXC's"
+    )]
+    Forbidden { source: ProgramError },
+    #[error(
         "BUG: map {map} has {what} {actual}, expected {expected}; the eBPF object was built from a different version"
     )]
     Mismatch {
@@ -113,6 +117,7 @@ impl Error {
             Self::MapTooSmall { .. } => return OperationErrorKind::Full,
             Self::Unsupported { .. }
             | Self::RealTime { .. }
+            | Self::Forbidden { .. }
             | Self::File(_)
             | Self::Object { .. }
             | Self::NoProgram { .. }

@@ -4,7 +4,7 @@ use std::io;
 
 use aya::{
     maps::MapType,
-    programs::{ProgramType, SchedClassifier, TcAttachType},
+    programs::{ProgramError, ProgramType, SchedClassifier, TcAttachType},
     sys::{BpfHelper, is_helper_supported, is_map_supported, is_program_supported},
 };
 use nix::sys::utsname::uname;
@@ -191,7 +191,11 @@ fn unsupported(kernel: &str, feature: &'static str, since: &'static str) -> Erro
     }
 }
 
-fn probe_failed(program: &'static str, source: aya::programs::ProgramError) -> Error {
+fn probe_failed(program: &'static str, source: ProgramError) -> Error {
+    if matches!(&source, ProgramError::SyscallError(call) if call.io_error.raw_os_error() == Some(nix::libc::EPERM))
+    {
+        return Error::Forbidden { source };
+    }
     Error::Program {
         operation: "probe the kernel with",
         program,

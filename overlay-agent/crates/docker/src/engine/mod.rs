@@ -166,6 +166,16 @@ impl Engine {
             .await
     }
 
+    /// The containers that have run, and do not now.
+    pub async fn exited(&self) -> Result<Vec<ListedContainer>, EngineError> {
+        self.containers_with(&json!({"status": ["exited"]})).await
+    }
+
+    pub async fn start(&self, id: &str) -> Result<(), EngineError> {
+        self.post(&format!("/containers/{}/start", escaped(id)), None)
+            .await
+    }
+
     /// The containers that have a label, whether they run or not.
     pub async fn labelled(&self, label: &str) -> Result<Vec<ListedContainer>, EngineError> {
         self.containers_with(&json!({"label": [label]})).await

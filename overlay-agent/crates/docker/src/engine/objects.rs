@@ -68,6 +68,8 @@ pub struct Container {
     /// Its own labels, and those of its image.
     pub labels: BTreeMap<String, String>,
     pub is_running: bool,
+    /// Why its last start has failed, if it has a restart policy.
+    pub restart_error: Option<String>,
     /// Path of its network namespace.
     pub namespace: PathBuf,
     /// What its health check says; running without one.

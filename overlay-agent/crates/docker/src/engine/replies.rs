@@ -104,9 +104,10 @@ objects! {
         stop_timeout: Option<i64>,
         exposed_ports: BTreeMap<String, Value>,
     }
-    HostConfig { port_bindings: BTreeMap<String, Vec<HostPort>>, publish_all_ports: bool }
+    HostConfig { port_bindings: BTreeMap<String, Vec<HostPort>>, publish_all_ports: bool, restart_policy: RestartPolicy }
+    RestartPolicy { name: String }
     HostPort { host_ip: String, host_port: String }
-    ContainerState { running: bool, started_at: String, health: Health }
+    ContainerState { running: bool, error: String, started_at: String, health: Health }
     Health { status: String }
     NetworkSettings {
         sandbox_key: String,
@@ -147,7 +148,9 @@ pub(super) fn container(found: ContainerReply) -> Container {
     // A negative one is no limit.
     let stop_timeout = found.config.stop_timeout.unwrap_or(STOP_TIMEOUT_S);
     let networks = found.network_settings.networks.into_iter();
+    let restarts = !["", "no"].contains(&&*found.host_config.restart_policy.name);
     Container {
+        restart_error: Some(found.state.error).filter(|error| restarts && !error.is_empty()),
         is_running: found.state.running,
         stop_timeout: Duration::from_secs(u32::try_from(stop_timeout).unwrap_or(u32::MAX).into()),
         ports,

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     time::Duration,
 };
 
@@ -12,6 +12,7 @@ use netlink_packet_core::{
 };
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::libc;
+use overlay_model::Protocol;
 
 use super::{
     Error, Socket,
@@ -42,6 +43,11 @@ const CTA_PROTONAT_PORT_MIN: u16 = 1;
 const CTA_TIMEOUT: u16 = 7;
 const CTA_ID: u16 = 12;
 const CTA_ZONE: u16 = 18;
+/// Has the fields to compare for each tuple, under the tuple's own number.
+const CTA_FILTER: u16 = 25;
+/// `CTA_FILTER_F_CTA_IP_SRC`; `_PROTO_NUM` with `_PROTO_DST_PORT` (`net/netfilter/nf_internals.h`).
+const BY_SOURCE: u32 = 1;
+const BY_PORT: u32 = 1 << 3 | 1 << 5;
 const CTA_TUPLE_IP: u16 = 1;
 const CTA_TUPLE_PROTO: u16 = 2;
 /// The destination's attribute is the next one.
@@ -78,6 +84,49 @@ pub struct Connection {
 pub enum Translation {
     Source(SocketAddr),
     Destination(SocketAddr),
+}
+
+/// The entries that the kernel lists.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Selection {
+    All,
+    Client(Ipv4Addr),
+    /// The server after NAT.
+    Receiver(Ipv4Addr),
+    /// The port of an IPv4 server before NAT.
+    UdpPort(u16),
+    /// Not by address: kernels compare those of IPv6 the wrong way round.
+    Ipv6,
+}
+
+impl Selection {
+    fn request(self) -> Encoded {
+        let filter = |tuple, fields: u32, values| {
+            let fields = nested(CTA_FILTER, &[attribute(tuple, &fields.to_ne_bytes())]);
+            (libc::AF_INET, [nested(tuple, &[values]), fields].concat())
+        };
+        let source = |it: Ipv4Addr| nested(CTA_TUPLE_IP, &[attribute(CTA_IP_V4_SRC, &it.octets())]);
+        let (family, attributes) = match self {
+            Self::All => (libc::AF_UNSPEC, Vec::new()),
+            Self::Ipv6 => (libc::AF_INET6, Vec::new()),
+            Self::Client(address) => filter(CTA_TUPLE_ORIG, BY_SOURCE, source(address)),
+            Self::Receiver(address) => filter(CTA_TUPLE_REPLY, BY_SOURCE, source(address)),
+            Self::UdpPort(port) => {
+                let protocol = attribute(CTA_PROTO_NUM, &[Protocol::Udp.number()]);
+                let port = attribute(CTA_PROTO_DST_PORT, &port.to_be_bytes());
+                filter(
+                    CTA_TUPLE_ORIG,
+                    BY_PORT,
+                    nested(CTA_TUPLE_PROTO, &[protocol, port]),
+                )
+            }
+        };
+        Encoded {
+            kind: GET,
+            header: [family.to_le_bytes()[0], 0, 0, 0],
+            attributes,
+        }
+    }
 }
 
 /// The connection tracking of one network namespace.
@@ -120,16 +169,12 @@ impl Conntrack {
         }
     }
 
-    /// Removes the connections for which `is_stale` holds. It also gets their server after NAT.
+    /// Removes the selected connections for which `is_stale` holds. It also gets their server after NAT.
     pub fn remove_if(
         &mut self,
+        selection: Selection,
         is_stale: impl Fn(&Connection, SocketAddr) -> bool,
     ) -> Result<(), Error> {
-        let request = Encoded {
-            kind: GET,
-            header: [0; HEADER],
-            attributes: Vec::new(),
-        };
         let deletion = |entry: &[u8]| {
             let original = required(entry, HEADER, CTA_TUPLE_ORIG)?;
             let reply = Connection::read(required(entry, HEADER, CTA_TUPLE_REPLY)?)?;
@@ -148,7 +193,7 @@ impl Conntrack {
                 attributes,
             }))
         };
-        let deletions = self.socket.dump(&request, deletion);
+        let deletions = self.socket.dump(&selection.request(), deletion);
         for deletion in
             deletions.map_err(|failure| failure.during("list", "the tracked connections"))?
         {

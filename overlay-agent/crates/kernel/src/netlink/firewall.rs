@@ -2,7 +2,7 @@
 
 use std::{io, time::Duration};
 
-use netlink_packet_core::parse_i32;
+use netlink_packet_core::{parse_i32, parse_u32_be};
 use netlink_sys::{
     AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket,
     protocols::{NETLINK_NETFILTER, NETLINK_ROUTE},
@@ -11,9 +11,9 @@ use nix::libc;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    Error,
+    Error, Socket,
     error::Failure,
-    message::{Messages, find, text},
+    message::{Encoded, Messages, find, text},
 };
 
 /// The multicast group for changes of nftables.
@@ -28,6 +28,22 @@ const NFTA_RULE_CHAIN: u16 = 2;
 
 /// Negative for the settings `all` and `default`.
 const NETCONFA_IFINDEX: u16 = 1;
+
+const NFTA_GEN_ID: u16 = 1;
+
+/// A number that changes with each transaction of nftables in the calling thread's network namespace.
+pub fn ruleset_generation() -> Option<u32> {
+    let request = Encoded {
+        kind: u16::try_from(libc::NFNL_SUBSYS_NFTABLES << 8 | libc::NFT_MSG_GETGEN).ok()?,
+        header: [0; HEADER],
+        attributes: Vec::new(),
+    };
+    let read = |answer: &[u8]| parse_u32_be(find(answer, HEADER, NFTA_GEN_ID)?.unwrap_or_default());
+    Socket::open_for(NETLINK_NETFILTER)
+        .ok()?
+        .find(request, 0, read)
+        .ok()?
+}
 
 /// Reports what may change the forwarding in one namespace, by whatever program.
 pub struct FirewallWatcher {
@@ -99,10 +115,8 @@ impl FirewallWatcher {
             kind if table == self.table => kind == libc::NFT_MSG_DELRULE,
             libc::NFT_MSG_NEWCHAIN => true,
             libc::NFT_MSG_NEWRULE | libc::NFT_MSG_DELRULE => {
-                table == "filter"
-                    || text(value(NFTA_RULE_CHAIN))
-                        .to_lowercase()
-                        .contains("forward")
+                let chain = text(value(NFTA_RULE_CHAIN)).to_lowercase();
+                chain.contains("forward") || table == "filter" && chain.starts_with("docker-")
             }
             _ => false,
         }

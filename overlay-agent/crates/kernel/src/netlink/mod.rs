@@ -43,10 +43,10 @@ mod watch;
 
 pub use self::{
     address::InterfaceAddress,
-    conntrack::{Connection, Conntrack, Translation},
+    conntrack::{Connection, Conntrack, Selection, Translation},
     error::Error,
     features::{Feature, disable_feature, feature, takes_xdp_frames},
-    firewall::FirewallWatcher,
+    firewall::{FirewallWatcher, ruleset_generation},
     interfaces::Interface,
     link::{Link, LinkFlags, LinkStatistics, OperationalState},
     name::check_name,

@@ -25,13 +25,15 @@ const RECEIVE_BUFFER: usize = 8 << 20;
 /// Length of `struct rtmsg`.
 const ROUTE_HEADER: usize = 12;
 
-const GROUPS: [u32; 6] = [
+const GROUPS: [u32; 8] = [
     libc::RTNLGRP_LINK,
     libc::RTNLGRP_NEIGH,
     libc::RTNLGRP_IPV4_IFADDR,
     libc::RTNLGRP_IPV4_ROUTE,
     libc::RTNLGRP_IPV6_IFADDR,
     libc::RTNLGRP_IPV6_ROUTE,
+    libc::RTNLGRP_IPV4_RULE,
+    libc::RTNLGRP_IPV6_RULE,
 ];
 
 /// A change. It says what to read again, not the new state.
@@ -48,6 +50,8 @@ pub enum Change {
     AddressChanged,
     /// A route was added or changed, or one without a single interface was removed.
     RouteChanged,
+    /// A routing rule was added or removed.
+    RuleChanged,
     /// An address or a route of an interface was removed.
     Cleared { ifindex: u32 },
     /// A neighbour was added, removed or changed.
@@ -56,7 +60,7 @@ pub enum Change {
     Overrun,
 }
 
-/// Reports changes of links, addresses, routes and neighbours in one namespace.
+/// Reports changes of links, addresses, routes, routing rules and neighbours in one namespace.
 ///
 /// It reports every change after `open`, so open it first and read the present state second. Dropping it ends the
 /// subscription.
@@ -158,6 +162,7 @@ fn decode(message: &Message<'_>) -> Result<Option<Change>, DecodeError> {
             ifindex: AddressHeader::parse(message.payload)?.index,
         },
         libc::RTM_NEWROUTE => Change::RouteChanged,
+        libc::RTM_NEWRULE | libc::RTM_DELRULE => Change::RuleChanged,
         libc::RTM_DELROUTE => {
             let mut all = attributes(message.payload, ROUTE_HEADER).flatten();
             match all.find(|(kind, _)| *kind == libc::RTA_OIF) {

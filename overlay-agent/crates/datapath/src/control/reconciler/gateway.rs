@@ -133,6 +133,15 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.write_node().inspect_err(|_| self.direct = before)
     }
 
+    pub fn are_ports_closed(&self) -> bool {
+        self.are_ports_closed
+    }
+
+    /// Takes effect with [`Self::follow_ports`].
+    pub fn set_ports_closed(&mut self, are_closed: bool) {
+        self.are_ports_closed = are_closed;
+    }
+
     /// Has the host forward the ports that are published now.
     pub fn follow_ports(&mut self) -> Result<(), OperationError> {
         if let (Some(tables), Some(_)) = (&self.applied, self.gateway) {
@@ -147,7 +156,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     /// Docker's routing mesh shows the host's rules the published port, and so does ours.
     pub(super) fn to_forward(&self, tables: &Tables) -> Forwarded {
-        let ports = tables.ports.iter();
+        let ports = tables.ports.iter().filter(|_| !self.are_ports_closed);
         let ports = ports.map(|(key, entry)| {
             (
                 *key,

@@ -97,6 +97,8 @@ pub struct Reconciler<D, U, P> {
     forwarded: Forwarded,
     /// For IPv4 and IPv6.
     direct: [DirectPath; 2],
+    /// Whether the host forwards no client of a published port.
+    are_ports_closed: bool,
     /// Why there is no gateway although there should be one.
     gateway_error: Option<String>,
     sockets: Sockets,
@@ -152,6 +154,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             gateway_mtu: None,
             forwarded: Forwarded::default(),
             direct: [DirectPath::Open; 2],
+            are_ports_closed: false,
             gateway_error: None,
             sockets: Sockets::default(),
             xdp: XdpState::default(),

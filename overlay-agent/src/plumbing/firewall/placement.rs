@@ -1,0 +1,210 @@
+//! Which rules of ours the table `filter` of iptables needs, and where. Pure.
+//!
+//! They are known by their text: some versions of nft cannot read their own listing of a rule with `-m comment`. None is in
+//! `DOCKER-USER`: many of the administrator's rules there end with `RETURN`, and ufw-docker flushes it.
+
+use super::COMMENT;
+use crate::plumbing::gateway::NEAR;
+
+pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
+/// Our own chain.
+pub(crate) const OWN_CHAIN: &str = "OVERLAY-FORWARD";
+
+/// Up to Docker 28, the first chain sends packets from each bridge to the second, which drops those for any other bridge.
+pub(super) const ISOLATION: [&str; 2] = ["DOCKER-ISOLATION-STAGE-1", "DOCKER-ISOLATION-STAGE-2"];
+
+/// The beginnings of targets that refuse what nothing before them has accepted: plain ones and ufw's.
+const ENDS: [&str; 4] = ["DROP", "REJECT", "ufw-after-", "ufw6-after-"];
+const FIREWALLD_ENDS: [&str; 2] = ["FORWARD_ZONES", "FORWARD_POLICIES"];
+
+/// The chains that matter, each with its rules as arguments; `None` if it does not exist.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(super) struct Chains {
+    pub(super) forward: Vec<String>,
+    /// Whether the policy of `FORWARD` is `DROP`.
+    pub(super) drops: bool,
+    pub(super) user: Option<Vec<String>>,
+    pub(super) isolation: Option<Vec<String>>,
+    pub(super) own: Option<Vec<String>>,
+}
+
+impl Chains {
+    pub(super) fn without_ours(&self) -> Self {
+        let mut theirs = Self {
+            own: None,
+            ..self.clone()
+        };
+        for rules in [&mut theirs.forward]
+            .into_iter()
+            .chain(&mut theirs.isolation)
+        {
+            rules.retain(|rule| !is_ours(rule));
+        }
+        theirs
+    }
+
+    pub(super) fn with_ours(&self, has_docker_run: bool) -> Self {
+        let mut wanted = self.without_ours();
+        let end = wanted.end().filter(|_| !self.stays_closed(has_docker_run));
+        if let Some(place) = wanted.behind_docker().or(end) {
+            wanted.forward.splice(place..place, jumps(OWN_CHAIN));
+            // Docker flushes the first chain when it starts. This keeps unpublished ports closed until the agent follows.
+            let isolated = (wanted.isolation.iter()).map(|_| format!("-j {}", ISOLATION[1]));
+            wanted.own = Some(isolated.chain(["-j ACCEPT".to_owned()]).collect());
+        }
+        // Bans are loaded at the boot, but only dockerd adds the jump to them.
+        if wanted.user.is_some() && !wanted.forward.contains(&format!("-j {DOCKER_USER}")) {
+            wanted.forward.splice(0..0, jumps(DOCKER_USER));
+        }
+        if let Some(rules) = &mut wanted.isolation {
+            let end = rules.iter().position(|rule| rule == "-j RETURN");
+            rules.insert(end.unwrap_or(rules.len()), isolation());
+        }
+        wanted
+    }
+
+    /// Whether `FORWARD` refuses containers, and Docker has not opened it for its own, as with `"iptables": false`.
+    pub(super) fn stays_closed(&self, has_docker_run: bool) -> bool {
+        has_docker_run
+            && self.behind_docker().is_none()
+            && self.end().is_some()
+            && !self
+                .forward
+                .iter()
+                .any(|rule| always(rule, &FIREWALLD_ENDS))
+    }
+
+    /// The place in `FORWARD` behind Docker's last jump.
+    pub(super) fn behind_docker(&self) -> Option<usize> {
+        let is_dockers = |rule: &String| rule.contains("-j DOCKER") && !is_ours(rule);
+        Some(self.forward.iter().rposition(is_dockers)? + 1)
+    }
+
+    /// The place at which `FORWARD` refuses the rest; `None` also if the administrator's rules say what of ours may pass.
+    pub(super) fn end(&self) -> Option<usize> {
+        let rules = || self.forward.iter();
+        let is_theirs =
+            |rule: &String| rule.contains(NEAR) && rule.ends_with("-j ACCEPT") && !is_ours(rule);
+        let end = rules().position(|rule| always(rule, &ENDS) || always(rule, &FIREWALLD_ENDS));
+        end.or(self.drops.then_some(self.forward.len()))
+            .filter(|_| !rules().any(is_theirs))
+    }
+
+    /// The commands of `iptables-restore --noflush` that lead to `wanted`, which differs only in our rules.
+    pub(super) fn changes(&self, wanted: &Self) -> Vec<String> {
+        let mut commands = Vec::new();
+        if self.own != wanted.own {
+            commands.push(format!(":{OWN_CHAIN} - [0:0]"));
+            commands.extend((wanted.own.iter().flatten()).map(|it| format!("-A {OWN_CHAIN} {it}")));
+        }
+        commands.extend(moves("FORWARD", &self.forward, &wanted.forward));
+        if let (Some(present), Some(wanted)) = (&self.isolation, &wanted.isolation) {
+            commands.extend(moves(ISOLATION[0], present, wanted));
+        }
+        if self.own.is_some() && wanted.own.is_none() {
+            commands.push(format!("-X {OWN_CHAIN}"));
+        }
+        commands
+    }
+}
+
+fn moves(chain: &str, present: &[String], wanted: &[String]) -> Vec<String> {
+    if present == wanted {
+        return Vec::new();
+    }
+    let deleted = present.iter().filter(|rule| is_ours(rule));
+    let inserted = wanted.iter().zip(1..).filter(|(rule, _)| is_ours(rule));
+    deleted
+        .map(|rule| format!("-D {chain} {rule}"))
+        .chain(inserted.map(|(rule, number)| format!("-I {chain} {number} {rule}")))
+        .collect()
+}
+
+/// Whether a rule sends all packets to a target with one of these beginnings.
+fn always(rule: &str, targets: &[&str]) -> bool {
+    let target = rule.strip_prefix("-j ").unwrap_or_default();
+    targets.iter().any(|it| target.starts_with(it))
+}
+
+pub(super) fn jumps(target: &str) -> [String; 2] {
+    ["-i", "-o"].map(|side| format!("{side} {NEAR} -j {target}"))
+}
+
+/// Published ports stay open at the host's addresses, where Docker's own containers reach them through its proxy.
+fn isolation() -> String {
+    format!(
+        "-i {NEAR} -m conntrack ! --ctstate DNAT -j {}",
+        ISOLATION[1]
+    )
+}
+
+fn is_ours(rule: &String) -> bool {
+    rule.contains(NEAR)
+        && (jumps(OWN_CHAIN).contains(rule)
+            || jumps(DOCKER_USER).contains(rule)
+            || *rule == isolation()
+            || is_former(rule))
+}
+
+/// Whether 0.4.0 has written a rule.
+pub(super) fn is_former(rule: &str) -> bool {
+    rule.contains(NEAR) && rule.ends_with(&format!("-m comment --comment {COMMENT} -j ACCEPT"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BAN: &str = "-s 192.0.2.9/32 -j DROP";
+
+    fn chains(rules: &[&str], drops: bool) -> Chains {
+        Chains {
+            forward: rules.iter().map(ToString::to_string).collect(),
+            drops,
+            ..Chains::default()
+        }
+    }
+
+    fn place(rules: &[&str], drops: bool, has_docker_run: bool) -> Option<usize> {
+        let present = chains(rules, drops);
+        let wanted = present.with_ours(has_docker_run);
+        assert_eq!(wanted.with_ours(has_docker_run), wanted);
+        assert_eq!(wanted.without_ours(), present);
+        wanted.forward.iter().position(is_ours)
+    }
+
+    #[test]
+    fn without_docker_our_rules_follow_the_bans_and_precede_what_drops_all() {
+        let ufw = ["-j ufw-before-forward", "-j ufw-after-forward"];
+        let reject = "-j REJECT --reject-with icmp-host-prohibited";
+
+        assert_eq!(place(&[BAN], false, false), None);
+        assert_eq!(place(&[BAN, "-j BLOCKED"], true, false), Some(2));
+        assert_eq!(place(&ufw, true, false), Some(1));
+        assert_eq!(place(&[BAN, reject], false, false), Some(1));
+        assert_eq!(place(&["-i ovgw -p tcp -j ACCEPT"], true, false), None);
+    }
+
+    #[test]
+    fn beside_docker_they_follow_its_last_jump_or_are_left_out() {
+        for last in ["-j DOCKER-FORWARD", "-o docker0 -j DOCKER"] {
+            let rules = ["-j DOCKER-USER", BAN, last, "-j DROP"];
+            assert_eq!(place(&rules, false, true), Some(3));
+        }
+        assert_eq!(place(&["-i docker0 -j ACCEPT"], true, true), None);
+        assert_eq!(place(&["-j FORWARD_ZONES"], false, true), Some(0));
+    }
+
+    #[test]
+    fn bans_come_first_until_docker_jumps_to_them() {
+        let mut present = chains(&["-j ufw-before-forward"], true);
+        present.user = Some(Vec::new());
+
+        let mut booting = present.with_ours(false);
+
+        assert_eq!(booting.forward[..2], jumps(DOCKER_USER));
+        booting.forward.insert(0, "-j DOCKER-USER".to_owned());
+        let started = booting.with_ours(true).forward;
+        assert_eq!((started.len(), &started[1..3]), (4, &jumps(OWN_CHAIN)[..]));
+    }
+}
