@@ -204,3 +204,24 @@ fn published_ports_answer_wherever_a_plain_server_would() {
 fn published_ports_answer_wherever_a_plain_server_would_packet_by_packet() {
     reach::check(Kernel::Minimal, BY_PACKETS).expect("answers");
 }
+
+#[test]
+fn the_host_reaches_a_task_whose_internal_network_came_first() {
+    let swarm = Swarm::start(&["a"], 1).expect("a swarm");
+    swarm.network("back", &["--internal"]).expect("a network");
+    swarm.network("front", &[]).expect("a network");
+    let create = ["service", "create", "--name=web", "--network=back"];
+    swarm[0].overlay(&create).expect("a service");
+    let (task, _) = swarm
+        .guest_with(0, "back", "web", &["--service=web"])
+        .expect("a task");
+    task.attach(&swarm[0], "front", &["--publish=8080:80"])
+        .expect("attached");
+    serve(&task, 80);
+
+    let stream = swarm[0]
+        .namespace()
+        .connect(([127, 0, 0, 1], 8080), sockets::TIMEOUT);
+
+    assert!(is_answered(&stream.expect("a connection")));
+}

@@ -10,7 +10,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use overlay_kernel::netlink::{Error, Resolved, Route, Socket};
 use overlay_model::Attachment;
 
-use super::InterfaceConfig;
+use super::{DNS_ADDRESSES, InterfaceConfig};
 
 /// Base metric: lower priority than routes that the user adds. Adding the interface index puts the first network first.
 const METRIC: u32 = 8192;
@@ -23,6 +23,9 @@ const FIRST_UDP_TABLE: u32 = 54_000;
 
 /// The group of the interfaces that have a table. The container's own routes through them come before the tables.
 const WITH_TABLE: u32 = 53_000;
+
+/// Priority of the rules for replies to the host. The main table has a route to it through every interface, and would take the first.
+const TO_HOST: u32 = 31_997;
 
 /// Priorities of the rules for these routes, for such a default route, and for the tables.
 const OWN_ROUTES: u32 = 31_998;
@@ -89,7 +92,9 @@ pub(crate) fn add_replies(
     for (source, _) in config.addresses() {
         // Delete the rules of a previous interface with this name.
         socket.delete_rules(source, table)?;
-        socket.add_source_rule(source, table, OF_SOURCES)?;
+        socket.add_source_rule(source, everywhere(source), table, OF_SOURCES)?;
+        let host = DNS_ADDRESSES[usize::from(source.is_ipv6())];
+        socket.add_source_rule(source, host.into(), table, TO_HOST)?;
         socket.add_group_rule(source, OWN_ROUTES, false)?;
         // Among several such interfaces, one's default route would take the replies of the others.
         if is_alone {

@@ -38,17 +38,20 @@ impl Socket {
         .map_err(|failure| failure.during("list", "routing rules"))
     }
 
-    /// Adds a rule: packets from `source` look up their route in `table` first.
+    /// Adds a rule: packets from `source` to `destination` look up their route in `table` first.
     pub fn add_source_rule(
         &mut self,
         source: IpAddr,
+        destination: IpNet,
         table: u32,
         priority: u32,
     ) -> Result<(), Error> {
         let mut rule = to_table(family(source), table);
         rule.header.src_len = host_prefix(source);
+        rule.header.dst_len = destination.prefix_len();
         rule.attributes.extend([
             RuleAttribute::Source(source),
+            RuleAttribute::Destination(destination.addr()),
             RuleAttribute::Priority(priority),
         ]);
         self.change(RouteNetlinkMessage::NewRule(rule), CREATE)
