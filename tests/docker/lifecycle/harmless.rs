@@ -170,7 +170,10 @@ fn who_reaches_what_never_changes() {
     scene.sh(A, "apt-get purge --yes overlay");
     assert_eq!(scene.record_of_others(), before);
     let left = scene.sh(A, "nft list ruleset");
-    assert!(!left.contains("ovgw"), "{left}");
+    assert!(
+        !left.contains("ovgw") && !left.contains("OVERLAY"),
+        "{left}"
+    );
 }
 
 #[test]

@@ -93,7 +93,9 @@ fn a_saved_ruleset_loads_and_is_corrected() {
     gone.attach(&scene.host, BLUE, &["--publish", "8099:80"])
         .expect("attached");
     scene.sh(
-        "iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER",
+        "iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER
+        iptables -N DOCKER-ISOLATION-STAGE-2; iptables -N DOCKER-ISOLATION-STAGE-1
+        iptables -A FORWARD -o docker0 -m conntrack --ctstate ESTABLISHED -j ACCEPT",
     );
     let saved = scene.sh("nft list ruleset");
     scene.host.overlay(&["detach", "gone"]).expect("detached");
@@ -116,4 +118,11 @@ fn a_saved_ruleset_loads_and_is_corrected() {
 
     assert_eq!(rules(&scene), wanted);
     scene.check().expect("traffic");
+    // iptables cannot list this chain any more.
+    scene.sh("iptables -A FORWARD -j DOCKER-ISOLATION-STAGE-1");
+    let forward = scene.sh("nft list chain ip filter FORWARD");
+    assert!(
+        forward.find("OVERLAY") > forward.find("STAGE-1"),
+        "{forward}"
+    );
 }

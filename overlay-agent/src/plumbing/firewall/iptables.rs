@@ -5,8 +5,10 @@ use std::{fs, io};
 use serde_json::Value;
 
 use super::{
-    Opening,
-    placement::{Chains, DOCKER_USER, ISOLATION, OWN_CHAIN, is_former, jumps},
+    Opening, incompatible,
+    placement::{
+        Chains, DOCKER_USER, FORMER_ENDING, ISOLATION, OWN_CHAIN, OWN_ISOLATION, is_former, jumps,
+    },
 };
 use crate::plumbing::{
     gateway::{NEAR, front},
@@ -31,13 +33,13 @@ impl Filter {
     fn read(program: &'static str, is_v4: bool) -> Option<Self> {
         let listing = list(program, "FORWARD")?;
         let rules = |chain| Some(rules_of(&list(program, chain)?, chain));
-        let has_docker = listing.contains("-j DOCKER");
+        let own = [OWN_CHAIN, OWN_ISOLATION].map(|chain| Some((chain, rules(chain)?)));
         let chains = Chains {
             forward: rules_of(&listing, "FORWARD"),
             drops: listing.contains("-P FORWARD DROP"),
             user: rules(DOCKER_USER),
-            isolation: has_docker.then(|| rules(ISOLATION[0])).flatten(),
-            own: rules(OWN_CHAIN),
+            isolation: rules(ISOLATION[0]),
+            own: own.into_iter().flatten().collect(),
         };
         Some(Self {
             program,
@@ -88,17 +90,15 @@ impl Filter {
     /// Docker 28 drops packets for its containers' own addresses before connection tracking. Our published ports keep their
     /// clients' addresses, so their replies need an exception. Returns whether anything has changed.
     fn set_raw_rule(&self, is_wanted: bool) -> io::Result<bool> {
-        let front = ipnet::IpNet::from(front(self.is_v4));
-        let rule = format!("-s {front} -i {NEAR} -j ACCEPT");
-        let mut present = Vec::new();
-        if programs("raw").any(|(program, _)| program == self.program) {
-            let listing = run(self.program, "--table raw --list-rules PREROUTING")?;
-            present = rules_of(&listing, "PREROUTING");
-        }
-        let outdated = (present.iter()).filter(|it| is_former(it) || **it == rule && !is_wanted);
-        let mut commands: Vec<_> = outdated.map(|it| format!("-D PREROUTING {it}")).collect();
-        if is_wanted && !present.contains(&rule) {
-            commands.push(format!("-I PREROUTING {rule}"));
+        let has_table = programs("raw").any(|(program, _)| program == self.program);
+        let mut commands = Vec::new();
+        for (ending, is_wanted) in [("-j ACCEPT", is_wanted), (FORMER_ENDING, false)] {
+            let rule = format!("PREROUTING -s {} -i {NEAR} {ending}", front(self.is_v4));
+            let is_there =
+                has_table && run(self.program, &format!("--table raw --check {rule}")).is_ok();
+            if is_there != is_wanted {
+                commands.push(format!("{} {rule}", if is_wanted { "-I" } else { "-D" }));
+            }
         }
         self.restore("raw", &commands)
     }
@@ -176,7 +176,14 @@ fn legacy_programs(table: &str) -> impl Iterator<Item = (&'static str, bool)> {
 }
 
 fn list(program: &str, chain: &str) -> Option<String> {
-    run(program, &format!("--list-rules {chain}")).ok()
+    match run(program, &format!("--list-rules {chain}")) {
+        Err(error) if error.to_string().contains("is incompatible") => {
+            let listing = incompatible::list(program.strip_suffix("tables-nft")?, chain)?;
+            // Otherwise it is an administrator's chain of nftables with this name.
+            (chain != "FORWARD" || listing.contains("-j DOCKER")).then_some(listing)
+        }
+        listed => listed.ok(),
+    }
 }
 
 fn rules_of(listing: &str, chain: &str) -> Vec<String> {

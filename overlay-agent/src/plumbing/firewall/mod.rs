@@ -1,6 +1,7 @@
 //! The forward chains of other programs. The kernel runs all of them and one drop is final. The agent accepts the gateway's
 //! packets only where Docker accepts its containers': in iptables behind Docker's rules, and in firewalld.
 
+mod incompatible;
 mod iptables;
 mod nftables;
 mod placement;

@@ -3,12 +3,17 @@
 //! They are known by their text: some versions of nft cannot read their own listing of a rule with `-m comment`. None is in
 //! `DOCKER-USER`: many of the administrator's rules there end with `RETURN`, and ufw-docker flushes it.
 
-use super::COMMENT;
+use std::collections::BTreeMap;
+
 use crate::plumbing::gateway::NEAR;
 
 pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
-/// Our own chain.
+/// Our own chains.
 pub(crate) const OWN_CHAIN: &str = "OVERLAY-FORWARD";
+pub(super) const OWN_ISOLATION: &str = "OVERLAY-ISOLATION";
+
+/// Of the rules of 0.4.0.
+pub(super) const FORMER_ENDING: &str = "-m comment --comment overlay -j ACCEPT";
 
 /// Up to Docker 28, the first chain sends packets from each bridge to the second, which drops those for any other bridge.
 pub(super) const ISOLATION: [&str; 2] = ["DOCKER-ISOLATION-STAGE-1", "DOCKER-ISOLATION-STAGE-2"];
@@ -25,13 +30,13 @@ pub(super) struct Chains {
     pub(super) drops: bool,
     pub(super) user: Option<Vec<String>>,
     pub(super) isolation: Option<Vec<String>>,
-    pub(super) own: Option<Vec<String>>,
+    pub(super) own: BTreeMap<&'static str, Vec<String>>,
 }
 
 impl Chains {
     pub(super) fn without_ours(&self) -> Self {
         let mut theirs = Self {
-            own: None,
+            own: BTreeMap::new(),
             ..self.clone()
         };
         for rules in [&mut theirs.forward]
@@ -50,7 +55,10 @@ impl Chains {
             wanted.forward.splice(place..place, jumps(OWN_CHAIN));
             // Docker flushes the first chain when it starts. This keeps unpublished ports closed until the agent follows.
             let isolated = (wanted.isolation.iter()).map(|_| format!("-j {}", ISOLATION[1]));
-            wanted.own = Some(isolated.chain(["-j ACCEPT".to_owned()]).collect());
+            wanted.own.insert(
+                OWN_CHAIN,
+                isolated.chain(["-j ACCEPT".to_owned()]).collect(),
+            );
         }
         // Bans are loaded at the boot, but only dockerd adds the jump to them.
         if wanted.user.is_some() && !wanted.forward.contains(&format!("-j {DOCKER_USER}")) {
@@ -59,6 +67,13 @@ impl Chains {
         if let Some(rules) = &mut wanted.isolation {
             let end = rules.iter().position(|rule| rule == "-j RETURN");
             rules.insert(end.unwrap_or(rules.len()), isolation());
+            // Published ports stay open at the host's addresses, where Docker's own containers reach them through its proxy.
+            // Two rules, because nft would list a negated match without the negation.
+            let published = "-m conntrack --ctstate DNAT -j RETURN".to_owned();
+            wanted.own.insert(
+                OWN_ISOLATION,
+                vec![published, format!("-j {}", ISOLATION[1])],
+            );
         }
         wanted
     }
@@ -93,16 +108,18 @@ impl Chains {
     /// The commands of `iptables-restore --noflush` that lead to `wanted`, which differs only in our rules.
     pub(super) fn changes(&self, wanted: &Self) -> Vec<String> {
         let mut commands = Vec::new();
-        if self.own != wanted.own {
-            commands.push(format!(":{OWN_CHAIN} - [0:0]"));
-            commands.extend((wanted.own.iter().flatten()).map(|it| format!("-A {OWN_CHAIN} {it}")));
+        for (chain, rules) in &wanted.own {
+            if self.own.get(chain) != Some(rules) {
+                commands.push(format!(":{chain} - [0:0]"));
+                commands.extend(rules.iter().map(|rule| format!("-A {chain} {rule}")));
+            }
         }
         commands.extend(moves("FORWARD", &self.forward, &wanted.forward));
         if let (Some(present), Some(wanted)) = (&self.isolation, &wanted.isolation) {
             commands.extend(moves(ISOLATION[0], present, wanted));
         }
-        if self.own.is_some() && wanted.own.is_none() {
-            commands.push(format!("-X {OWN_CHAIN}"));
+        for chain in self.own.keys().filter(|it| !wanted.own.contains_key(*it)) {
+            commands.extend([format!("-F {chain}"), format!("-X {chain}")]);
         }
         commands
     }
@@ -130,12 +147,8 @@ pub(super) fn jumps(target: &str) -> [String; 2] {
     ["-i", "-o"].map(|side| format!("{side} {NEAR} -j {target}"))
 }
 
-/// Published ports stay open at the host's addresses, where Docker's own containers reach them through its proxy.
 fn isolation() -> String {
-    format!(
-        "-i {NEAR} -m conntrack ! --ctstate DNAT -j {}",
-        ISOLATION[1]
-    )
+    format!("-i {NEAR} -j {OWN_ISOLATION}")
 }
 
 fn is_ours(rule: &String) -> bool {
@@ -148,7 +161,7 @@ fn is_ours(rule: &String) -> bool {
 
 /// Whether 0.4.0 has written a rule.
 pub(super) fn is_former(rule: &str) -> bool {
-    rule.contains(NEAR) && rule.ends_with(&format!("-m comment --comment {COMMENT} -j ACCEPT"))
+    rule.contains(NEAR) && rule.ends_with(FORMER_ENDING)
 }
 
 #[cfg(test)]
