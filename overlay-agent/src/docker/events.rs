@@ -35,7 +35,7 @@ pub(super) async fn run(driver: Arc<DockerDriver>) {
                 }
                 was_connected = true;
                 driver.is_connected.store(true, Ordering::Relaxed);
-                let ended = run_connected(&driver, &engine).await;
+                let ended = Box::pin(run_connected(&driver, &engine)).await;
                 driver.is_connected.store(false, Ordering::Relaxed);
                 ended
             }

@@ -30,8 +30,7 @@ use overlay_datapath::{bpf::map_uses, control::Expected};
 use overlay_docker::engine::Engine;
 use overlay_model::{chain, policy::Names};
 use rules::ClusterPorts;
-pub(crate) use rules::{ban, dropping_rule};
-pub(crate) use rules::{check_opened_chains, check_output_rules};
+pub(crate) use rules::{ban, check_opened_chains, check_output_rules, dropping_rule};
 use tokio::time::timeout;
 
 pub(crate) use self::bridge::{SOURCE_CHECK_ADVICE, spoofed_packets};
