@@ -86,7 +86,6 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     let docker_records = (settings.docker.is_enabled).then(|| Records::open(&settings.data_dir));
     let docker_records = docker_records.transpose()?.map(Arc::new);
 
-    boot::START_ERROR.clear(&settings.run_dir)?;
     let started = Instant::now();
     let mut tasks = Supervisor::new(cancel.clone());
     let (events, _) = broadcast::channel(upkeep::EVENT_BACKLOG);
@@ -101,6 +100,8 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
             Some(start_swarm(&settings, swarm, reports, planes, &mut tasks).await)
         }
     };
+    boot::RULES_CHECKED.set(&settings.run_dir, "")?;
+    boot::START_ERROR.clear(&settings.run_dir)?;
     let (metrics_problem, current_problem) = watch::channel(None);
     let agent = Arc::new(Agent {
         settings,
@@ -150,7 +151,7 @@ fn take_over_rules(run_dir: &Path) -> Result<()> {
     }
     Firewall::read().remove_replaced_rules();
     boot::remove_saved_tables(run_dir);
-    Ok(boot::RULES_CHECKED.set(run_dir, "")?)
+    Ok(())
 }
 
 /// Fails if a start of this release would take rules of the host out of force, or end traffic that an earlier one lets pass.
