@@ -21,6 +21,10 @@ fn the_upgrade_waits_until_the_administrator_has_opened_the_chains() {
     sh("ip link add docker0 type bridge; iptables -P FORWARD DROP
         nft 'table inet own { chain f { type filter hook forward priority 0; reject; }; }'");
     swarm[0].overlay(&["audit"]).expect("an audit");
+    // These replace none of the agent's.
+    sh(
+        "iptables -I FORWARD -o ovgw -p tcp -j ACCEPT; nft insert rule inet own f oifname ovgw tcp dport 80 accept",
+    );
     let before = sh("nft --stateless list ruleset");
 
     let present = Binaries::find().expect("this release");

@@ -82,7 +82,7 @@ pub(super) fn checks(
             .legacy_openings()
             .map(|Opening { chain, commands }| {
                 let detail =
-                    format!("{chain} drops what it does not know, and has no rule for containers");
+                    format!("{chain} drops what it does not know, and lacks a rule for packets from or to {GATEWAY_NAME}");
                 fail(NAME, detail, remedy(&commands))
             }),
     );
@@ -259,7 +259,7 @@ pub(crate) fn check_opened_chains() -> anyhow::Result<()> {
         commands.is_empty(),
         "the upgrade has stopped, and has changed nothing: release 0.4.0 has opened forward chains of this host that this \
          release leaves to you. Rules for packets from {GATEWAY_NAME} let containers out, and those for packets to it open \
-         all published ports. Add the rules that you want, at least one for each chain, save them with the others, and try \
+         all published ports. Add the rules that you want, at least one for each chain and direction, save them with the others, and try \
          again:\n{}",
         commands.join("\n")
     );

@@ -67,10 +67,7 @@ impl Filter {
         let Self {
             program, chains, ..
         } = self;
-        let number = chains
-            .end()
-            .filter(|_| chains.stays_closed(has_docker_run))?
-            + 1;
+        let number = chains.closed_at(has_docker_run)? + 1;
         let command = |rule| format!("{program} -I FORWARD {number} {rule}");
         Some(Opening {
             chain: format!("chain FORWARD of {program}"),

@@ -65,10 +65,14 @@ impl ForwardChain {
         }
     }
 
-    /// The rules that 0.4.0 has added, unless the administrator has since said what of the gateway may pass.
+    /// The rules that 0.4.0 has added, unless the administrator has since said what may pass in each direction.
     pub(super) fn former_opening(&self) -> Option<Opening> {
         let (own, theirs): (Vec<_>, Vec<_>) = self.rules().into_iter().partition(is_ours);
-        if own.is_empty() || theirs.iter().any(admits_gateway) {
+        let has_side = |side| {
+            let mut admitting = theirs.iter().filter(|rule| admits_gateway(rule));
+            admitting.any(|rule| names_gateway(rule, side))
+        };
+        if own.is_empty() || has_side("iif") && has_side("oif") {
             return None;
         }
         let [family, table, chain] = names(&self.0);
@@ -113,7 +117,19 @@ fn is_ours(rule: &Value) -> bool {
 }
 
 fn admits_gateway(rule: &Value) -> bool {
-    rule["expr"].to_string().contains(NEAR) && !kinds(rule).any(is_refusal)
+    names_gateway(rule, "") && kinds(rule).any(|kind| ["accept", "jump", "goto"].contains(&kind))
+}
+
+/// Whether a rule selects the gateway by a key that begins with `side`.
+fn names_gateway(rule: &Value, side: &str) -> bool {
+    let expressions = rule["expr"].as_array().into_iter().flatten();
+    expressions.map(|it| &it["match"]).any(|it| {
+        it["op"] == "=="
+            && it["left"]["meta"]["key"]
+                .as_str()
+                .is_some_and(|key| key.starts_with(side))
+            && it["right"].to_string().contains(NEAR)
+    })
 }
 
 /// It accepts everything, as the zone of Docker's bridges does.
@@ -158,8 +174,4 @@ fn names(chain: &Value) -> [&str; 3] {
 fn kinds(rule: &Value) -> impl Iterator<Item = &str> {
     let expressions = rule["expr"].as_array().into_iter().flatten();
     expressions.filter_map(|it| Some(it.as_object()?.keys().next()?.as_str()))
-}
-
-fn is_refusal(kind: &str) -> bool {
-    ["drop", "reject"].contains(&kind)
 }

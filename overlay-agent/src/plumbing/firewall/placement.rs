@@ -50,7 +50,9 @@ impl Chains {
 
     pub(super) fn with_ours(&self, has_docker_run: bool) -> Self {
         let mut wanted = self.without_ours();
-        let end = wanted.end().filter(|_| !self.stays_closed(has_docker_run));
+        let end = wanted
+            .end()
+            .filter(|_| !self.is_administrators(has_docker_run));
         if let Some(place) = wanted.behind_docker().or(end) {
             wanted.forward.splice(place..place, jumps(OWN_CHAIN));
             // Docker flushes the first chain when it starts. This keeps unpublished ports closed until the agent follows.
@@ -78,15 +80,27 @@ impl Chains {
         wanted
     }
 
-    /// Whether `FORWARD` refuses containers, and Docker has not opened it for its own, as with `"iptables": false`.
-    pub(super) fn stays_closed(&self, has_docker_run: bool) -> bool {
-        has_docker_run
-            && self.behind_docker().is_none()
-            && self.end().is_some()
-            && !self
-                .forward
-                .iter()
-                .any(|rule| always(rule, &FIREWALLD_ENDS))
+    /// Where the administrator has to add rules: `FORWARD` refuses the gateway in a direction, and the agent leaves it so.
+    pub(super) fn closed_at(&self, has_docker_run: bool) -> Option<usize> {
+        let is_left = self.behind_docker().is_none() && self.is_administrators(has_docker_run);
+        self.end()
+            .filter(|_| is_left && !(self.admits("-i") && self.admits("-o")))
+    }
+
+    /// For a chain without Docker's rules: whether Docker keeps out of it, as with `"iptables": false`, or others' rules say what
+    /// of the gateway may pass.
+    fn is_administrators(&self, has_docker_run: bool) -> bool {
+        let is_firewalld = self
+            .forward
+            .iter()
+            .any(|rule| always(rule, &FIREWALLD_ENDS));
+        has_docker_run && !is_firewalld || self.admits("-i") || self.admits("-o")
+    }
+
+    fn admits(&self, side: &str) -> bool {
+        let gateway = format!("{side} {NEAR} ");
+        (self.forward.iter())
+            .any(|it| it.contains(&gateway) && it.ends_with("-j ACCEPT") && !is_ours(it))
     }
 
     /// The place in `FORWARD` behind Docker's last jump.
@@ -95,14 +109,11 @@ impl Chains {
         Some(self.forward.iter().rposition(is_dockers)? + 1)
     }
 
-    /// The place at which `FORWARD` refuses the rest; `None` also if the administrator's rules say what of ours may pass.
-    pub(super) fn end(&self) -> Option<usize> {
-        let rules = || self.forward.iter();
-        let is_theirs =
-            |rule: &String| rule.contains(NEAR) && rule.ends_with("-j ACCEPT") && !is_ours(rule);
-        let end = rules().position(|rule| always(rule, &ENDS) || always(rule, &FIREWALLD_ENDS));
+    /// The place at which `FORWARD` refuses the rest.
+    fn end(&self) -> Option<usize> {
+        let is_end = |rule: &String| always(rule, &ENDS) || always(rule, &FIREWALLD_ENDS);
+        let end = self.forward.iter().position(is_end);
         end.or(self.drops.then_some(self.forward.len()))
-            .filter(|_| !rules().any(is_theirs))
     }
 
     /// The commands of `iptables-restore --noflush` that lead to `wanted`, which differs only in our rules.
