@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::{
     Opening, incompatible,
+    nftables::names,
     placement::{
         Chains, DOCKER_USER, FORMER_ENDING, ISOLATION, OWN_CHAIN, OWN_ISOLATION, is_former, jumps,
     },
@@ -24,15 +25,32 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    pub(super) fn all() -> Vec<Self> {
+    /// `known` are the chains of nftables, if nft has listed them. They spare a process for each chain that does not exist.
+    pub(super) fn all(known: Option<&[Value]>) -> Vec<Self> {
         programs("filter")
-            .filter_map(|(program, is_v4)| Self::read(program, is_v4))
+            .filter_map(|(program, is_v4)| Self::read(program, is_v4, known))
             .collect()
     }
 
-    fn read(program: &'static str, is_v4: bool) -> Option<Self> {
-        let listing = list(program, "FORWARD")?;
-        let rules = |chain| Some(rules_of(&list(program, chain)?, chain));
+    fn read(program: &'static str, is_v4: bool, known: Option<&[Value]>) -> Option<Self> {
+        let may_exist = |chain: &str| {
+            let known = known.zip(program.strip_suffix("tables-nft"));
+            known.is_none_or(|(all, family)| {
+                all.iter().any(|it| names(it) == [family, "filter", chain])
+            })
+        };
+        // iptables creates this one on demand.
+        let listing = if may_exist("FORWARD") {
+            list(program, "FORWARD")?
+        } else {
+            String::new()
+        };
+        let rules = |chain| {
+            Some(rules_of(
+                &may_exist(chain).then(|| list(program, chain))??,
+                chain,
+            ))
+        };
         let own = [OWN_CHAIN, OWN_ISOLATION].map(|chain| Some((chain, rules(chain)?)));
         let chains = Chains {
             forward: rules_of(&listing, "FORWARD"),

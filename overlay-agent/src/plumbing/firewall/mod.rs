@@ -42,8 +42,9 @@ impl Firewall {
     pub(crate) fn read() -> Self {
         // First, as Docker writes its rules before it creates a bridge.
         let has_docker_run = has_docker_run();
-        let filters = Filter::all();
-        let chains = ForwardChain::all(|is_v4| {
+        let known = nftables::list(&["chains"], "chain");
+        let filters = Filter::all(known.as_deref());
+        let chains = ForwardChain::all(known.unwrap_or_default(), |is_v4| {
             filters
                 .iter()
                 .any(|it| it.is_v4 == is_v4 && it.is_in_nftables())

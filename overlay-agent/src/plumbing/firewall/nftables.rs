@@ -19,7 +19,7 @@ pub(super) struct ForwardChain(Value);
 
 impl ForwardChain {
     /// `has_iptables` says whether iptables reads its table for IPv4, or for IPv6.
-    pub(super) fn all(has_iptables: impl Fn(bool) -> bool) -> Vec<Self> {
+    pub(super) fn all(chains: Vec<Value>, has_iptables: impl Fn(bool) -> bool) -> Vec<Self> {
         let is_wanted = |chain: &Value| {
             let [family, table, name] = names(chain);
             let is_foreign = match family {
@@ -31,8 +31,7 @@ impl ForwardChain {
             let is_block = table != FIREWALLD && table.starts_with(FIREWALLD);
             chain["hook"] == "forward" && is_foreign && !is_block && table != RULES_TABLE
         };
-        let chains = list(&["chains"], "chain").into_iter();
-        chains.filter(is_wanted).map(Self).collect()
+        chains.into_iter().filter(is_wanted).map(Self).collect()
     }
 
     pub(super) fn is_for_bans(&self, is_v4: bool) -> bool {
@@ -49,7 +48,7 @@ impl ForwardChain {
     /// Slow beside a block list: nft may fetch all sets of the table.
     fn rules(&self) -> Vec<Value> {
         let [family, table, name] = names(&self.0);
-        list(&["chain", family, table, name], "rule")
+        list(&["chain", family, table, name], "rule").unwrap_or_default()
     }
 
     /// Lets containers out. firewalld itself decides about replies, and about clients after DNAT.
@@ -158,15 +157,17 @@ fn firewalld(call: &str) -> io::Result<String> {
 }
 
 /// The objects of one kind. A failure of nft is reported for our own tables.
-fn list(words: &[&str], kind: &str) -> Vec<Value> {
-    let objects = nft::list(words).ok().flatten().unwrap_or_default();
-    objects
-        .iter()
-        .filter_map(|object| object.get(kind).cloned())
-        .collect()
+pub(super) fn list(words: &[&str], kind: &str) -> Option<Vec<Value>> {
+    let objects = nft::list(words).ok()??;
+    Some(
+        objects
+            .iter()
+            .filter_map(|object| object.get(kind).cloned())
+            .collect(),
+    )
 }
 
-fn names(chain: &Value) -> [&str; 3] {
+pub(super) fn names(chain: &Value) -> [&str; 3] {
     ["family", "table", "name"].map(|key| chain[key].as_str().unwrap_or_default())
 }
 
