@@ -21,7 +21,7 @@ fuzz_target!(|bytes: &[u8]| {
         vni: 7,
         mac: MAC,
         flags: 0,
-        _reserved: [0; 4],
+        gateway_ipv4: [0; 4],
     };
     // The first check would turn away almost all of them.
     let mut bytes = bytes.to_vec();

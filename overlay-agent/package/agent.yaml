@@ -45,7 +45,8 @@
 
 #outside:
 #  enabled: true                 # allow containers to reach the internet and this host
-#  transit_pools: [250.111.0.0/16, "fd6f:7665:726c::/64"]  # example: by default, unused ranges are chosen
+#  transit_pools: [250.111.0.0/16, "fd6f:7665:726c::/64"]  # example: by default, the agent chooses
+#  legacy_addresses: true        # example: the addresses of release 0.4.0, which an upgraded host keeps by default
 
 #encryption:
 #  mark: 0xe5000000              # highest byte of packet marks, reserved for the agent

@@ -22,8 +22,8 @@ shared! {
         pub mac: Mac,
         /// `INTERFACE_` flags.
         pub flags: u16,
-        /// Zero.
-        pub _reserved: [u8; 4],
+        /// The gateway of its IPv4 subnet; zero if that is the network's first gateway.
+        pub gateway_ipv4: [u8; 4],
     }
 }
 

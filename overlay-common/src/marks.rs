@@ -17,12 +17,19 @@ pub const MARK_REFUSAL: u32 = 0x6f7b;
 /// The mark of a container's packet whose connection exceeds the quota. The packet is refused in the same way.
 pub const MARK_NO_ROOM: u32 = 0x6f7c;
 
-/// The priority (`skb->priority`) of a host's UDP socket that is connected to a published port. Unlike a mark, it survives
-/// rules that restore the marks of all packets.
-///
-/// Other clients' packets get it when the programs leave them to the host. A downgrade replaces the rules before the programs,
-/// and those of earlier releases send such packets back.
+/// The priority (`skb->priority`) of clients' packets that the programs leave to the host. A downgrade replaces the rules before
+/// the programs, and those of earlier releases send such packets back.
 pub const CLIENT_PRIORITY: u32 = 0x6f76_0000;
+
+/// The priorities of a client's packet that the host has translated to a transit address. Its mark is the task's key into `BACKEND`.
+pub mod forwarded {
+    /// All have these bits.
+    pub const CLIENT: u32 = 0x6f77_0010;
+    /// It is the first of its connection.
+    pub const FIRST: u32 = 1;
+    /// The routing mesh leads to the same port of the task.
+    pub const BESIDE_MESH: u32 = 2;
+}
 
 /// The mark (`SO_MARK`) of the sockets with which the agent reserves published ports: they may have ports of published
 /// ranges. They send no packets.

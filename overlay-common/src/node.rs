@@ -1,6 +1,9 @@
 //! Properties of this node that may change while the programs run.
 
-use crate::{address::Mac, shared::shared};
+use crate::{
+    address::{Address, Mac},
+    shared::shared,
+};
 
 shared! {
     /// The only entry of `NODE`.
@@ -8,8 +11,8 @@ shared! {
         /// The far end of the gateway's veth pair, which gets the clients that the host has forwarded; 0 if
         /// there is no gateway.
         pub gateway_far: u32,
-        /// Largest layer-3 packet on the gateway, bytes.
-        pub gateway_mtu: u32,
+        /// The IPv4 front address, if `has_front` is set. Agents up to 0.4.0 write a number here that no program reads.
+        pub front_ipv4: [u8; 4],
         /// VNI of the `ingress` network, in which nodes forward packets of published ports; 0: none.
         pub ingress_vni: u32,
         /// Ethernet address of the gateway's near end.
@@ -23,8 +26,8 @@ shared! {
         pub direct: [u8; 2],
         /// 1 if the devices that lead to peers send frames that XDP redirects to them, else 0.
         pub xdp_redirect: u8,
-        /// Zero.
-        pub _reserved: u8,
+        /// 0 if the host keeps the addresses of 0.4.0, else 1.
+        pub has_front: u8,
         /// The near end, through which the host sends packets to its containers; 0 if there is no gateway.
         pub gateway_near: u32,
     }
@@ -44,6 +47,42 @@ impl Node {
     pub const fn direct(&self, is_v4: bool) -> u8 {
         // An index would be a number whose range the verifier does not know.
         (u16::from_le_bytes(self.direct) >> if is_v4 { 0 } else { 8 }) as u8
+    }
+}
+
+/// The source with which a node's own processes enter the routing mesh: the node's underlay address, or in the other family one
+/// that is made of it. A task's node could not tell the connections of several nodes to 127.0.0.1 apart otherwise.
+#[inline(always)]
+pub const fn mesh_source(node: &Address, is_v4: bool) -> Address {
+    if node.is_v4() == is_v4 {
+        *node
+    } else if is_v4 {
+        let [_, b, c, d] = crate::service::client_hash(node).to_be_bytes();
+        Address::from_v4([248, b, c, d])
+    } else {
+        let words = [Address::from_v6(DNS_IPV6).words[0], node.words[1]];
+        Address { words }
+    }
+}
+
+#[inline(always)]
+pub const fn dns_address(is_v4: bool) -> Address {
+    if is_v4 {
+        Address::from_v4(DNS_IPV4)
+    } else {
+        Address::from_v6(DNS_IPV6)
+    }
+}
+
+/// The address of the gateway's near end that stands for the gateways of all networks.
+#[inline(always)]
+pub const fn gateway_address(is_v4: bool) -> Address {
+    if is_v4 {
+        Address::from_v4([169, 254, 53, 52])
+    } else {
+        let mut bytes = DNS_IPV6;
+        bytes[15] = 0x52;
+        Address::from_v6(bytes)
     }
 }
 

@@ -15,6 +15,7 @@ mod fuzz;
 mod health;
 mod hints;
 mod histories;
+mod host_ports;
 mod leases;
 mod looking;
 mod managers;

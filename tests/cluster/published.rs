@@ -134,11 +134,10 @@ fn a_port_at_one_nodes_address_leads_to_a_task_on_another_node() {
             .connect(published(other, 9080), SHORT)
             .is_err()
     );
-    assert!(
-        node.namespace()
-            .connect(published(node, 8080), SHORT)
-            .is_err()
-    );
+    let own = node
+        .namespace()
+        .connect(published(node, 8080), sockets::TIMEOUT);
+    assert!(is_answered(&own.expect("the host's own connection")));
     stranger.set_nonblocking(true).expect("no waiting");
     assert!(stranger.accept().is_err(), "a client at another program");
     let checks = other.overlay(&["doctor"]).expect("no failure");

@@ -2,12 +2,13 @@
 
 use std::env;
 
-use overlay_tests::{Container, Swarm, process};
+use overlay_tests::{Container, Swarm, eventually, process, swarm::AGREED};
 
 /// For both families, as Docker has them.
 const DOCKER: &str = "for program in iptables ip6tables; do
-    for chain in USER ISOLATION-STAGE-1 ISOLATION-STAGE-2; do $program -N DOCKER-$chain; done
+    for chain in USER ISOLATION-STAGE-1 ISOLATION-STAGE-2 BRIDGE; do $program -N DOCKER-$chain; done
     $program -A FORWARD -j DOCKER-USER; $program -A FORWARD -j DOCKER-ISOLATION-STAGE-1
+    $program -A DOCKER-BRIDGE -o docker0
 done";
 
 /// Each listing is loaded in a new namespace, and must then be the same.
@@ -31,6 +32,8 @@ fn what_debian_12_13_and_sid_save_loads_again() {
         "5353:53/udp",
         "9000-9009:7000-7009",
         "443:443",
+        "10000-20000:10000-20000/udp",
+        "8083:83,from=192.0.2.0/24,from=10.0.0.1",
         &at_address,
     ];
     let ports = ports.map(|port| ["--publish", port]).concat();
@@ -54,6 +57,28 @@ fn what_debian_12_13_and_sid_save_loads_again() {
     swarm.network("blue", &["--ipv6"]).expect("a network");
     let web = Container::new(swarm.session(), "web").expect("a container");
     web.attach(host, "blue", &ports).expect("attached");
+
+    round_trips();
+
+    let service =
+        "service create --name app --network blue -p 7070:80 -p published=7071,target=80,mode=host";
+    host.overlay(&service.split(' ').collect::<Vec<_>>())
+        .expect("a service");
+    let _tasks = ["one", "two"].map(|name| {
+        swarm
+            .guest_with(0, "blue", name, &["--service=app"])
+            .expect("a task")
+    });
+    namespace
+        .ip(&[
+            "link add docker0 type bridge",
+            "address add 172.17.0.1/16 dev docker0",
+        ])
+        .expect("a bridge");
+    eventually(AGREED, "the rules have not followed", || {
+        let rules = namespace.exec("nft", &["list ruleset"]).expect("rules");
+        rules.contains("jhash") && rules.contains("172.17.128.0")
+    });
 
     round_trips();
 }

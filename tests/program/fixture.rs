@@ -184,14 +184,14 @@ impl Fixture {
         let mut nodes: Array<_, Node> = fixture.map(abi::map::NODE);
         let node = Node {
             gateway_far: 9,
-            gateway_mtu: 1450,
+            front_ipv4: [0; 4],
             ingress_vni: 0,
             gateway_mac: GATEWAY_NEAR_MAC,
             has_bans: [0; 2],
             dns_ifindex: 0,
             direct: [0; 2],
             xdp_redirect: 0,
-            _reserved: 0,
+            has_front: 0,
             gateway_near: 8,
         };
         nodes.set(0, node, 0).expect("set");
@@ -395,7 +395,7 @@ impl Fixture {
             vni: VNI,
             mac: CLIENT_MAC,
             flags: 0,
-            _reserved: [0; 4],
+            gateway_ipv4: [0; 4],
         };
         interfaces.insert(1, interface, 0).expect("insert");
 

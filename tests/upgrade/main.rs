@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stdout, reason = "notes are for the report")]
 
+mod addresses;
 mod connections;
 mod encrypted;
 mod load;

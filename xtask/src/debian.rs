@@ -94,6 +94,21 @@ impl RootfsBuilder {
         self.hosts_with("firewalls", "trixie", &packages, units)
     }
 
+    /// The same with servers in place of the firewalls.
+    pub(crate) fn hosts_with_apps(self) -> Result<PathBuf> {
+        let packages = [
+            "docker.io",
+            "docker-cli",
+            "iptables",
+            "docker-registry",
+            "nginx-light",
+            "postgresql-17",
+            "socat",
+        ];
+        let units = "docker.service docker.socket docker-registry nginx postgresql";
+        self.hosts_with("apps", "trixie", &packages, units)
+    }
+
     /// The files of containers, for `docker import`.
     pub(crate) fn image(self) -> Result<PathBuf> {
         let mut options = vec!["--variant=essential".to_owned()];

@@ -1,5 +1,6 @@
 //! `overlay doctor`: checks for anything that could keep this node from working. Each check has a verdict and a remedy.
 
+mod addresses;
 pub(crate) mod all_nodes;
 mod bridge;
 mod cluster;
@@ -159,10 +160,12 @@ fn this_host(
     checks.push(host::neighbours(shared));
     checks.push(host::source_ports());
     checks.extend(outside::access(shared));
+    checks.extend(addresses::transit(shared));
     checks.extend(outside::large_receive_offload());
     checks.extend(encryption::encryption(shared));
     checks.push(outside::forwarding(shared));
     checks.extend(outside::port_paths(shared));
+    checks.extend(addresses::ipv6_clients(shared));
     checks.push(names::server(shared));
     checks.push(names::resolvers(shared));
     checks.extend(names::containers(shared));

@@ -41,7 +41,8 @@ pub(super) fn walk(
         }
         return Ok(is_served);
     }
-    if is_outside(inspector, query)? {
+    if query.network.gateways.contains(&query.destination.address) || is_outside(inspector, query)?
+    {
         return outside::walk(shared, inspector, query, &interface, steps);
     }
     let Some(route) = find_route(shared, inspector, query, steps)? else {
@@ -196,9 +197,7 @@ fn find_route(
     }
     switch::note_unchecked(inspector, query, steps)?;
     let network = &query.network;
-    let why = if network.gateways.contains(&target.address) {
-        "it is the gateway address, which only responds to address resolution".to_owned()
-    } else if network.subnet_of(target.address).is_none() {
+    let why = if network.subnet_of(target.address).is_none() {
         format!("it is not in any subnet of network {}", network.name)
     } else if let Some(node) = lease_holder(shared, target) {
         format!("it belongs to node {node}, which is unreachable")

@@ -11,7 +11,7 @@ use overlay_model::{InterfaceEntry, chain, is_link_local};
 use super::{host::HostRoute, published, query::Query, steps::Steps};
 use crate::{
     doctor,
-    plumbing::{DNS_ADDRESSES, DNS_PORT, GATEWAY_NAME},
+    plumbing::{DNS_ADDRESSES, DNS_PORT, GATEWAY_NAME, host_address},
     shared::Shared,
 };
 
@@ -33,9 +33,14 @@ pub(super) fn walk(
         let detail = format!("no route to {destination} in network {network} (no-route): {why}");
         return Ok(steps.stop("way out", detail));
     }
+    let place = if query.network.gateways.contains(&destination) {
+        "the host, as the gateway"
+    } else {
+        "outside the subnets"
+    };
     steps.pass(
         "route",
-        format!("{destination} is outside the subnets of network {network}"),
+        format!("{destination} is {place} of network {network}"),
     );
     if DNS_ADDRESSES.contains(&destination)
         && query.port.is_some_and(|port| port.number == DNS_PORT)
@@ -85,17 +90,25 @@ pub(super) fn walk(
             query.source.address
         ),
     );
-    through_host(inspector, query, transit, steps)
+    through_host(shared, inspector, query, transit, steps)
 }
 
 /// The routes and rules of the host, and its published ports.
 fn through_host(
+    shared: &Shared,
     inspector: &KernelInspector,
     query: &Query,
     transit: IpAddr,
     steps: &mut Steps,
 ) -> Result<bool, OperationError> {
-    let destination = query.destination.address;
+    let pools = shared.transit_pools().unwrap_or_default();
+    let (destination, client) = match query.destination.address {
+        gateway if query.network.gateways.contains(&gateway) => (
+            host_address(pools, gateway.is_ipv4()),
+            shared.desired().this,
+        ),
+        other => (other, other),
+    };
     let route = match HostRoute::find(destination, None) {
         Ok(route) => route,
         Err(error) => return Ok(steps.stop("host", chain(&error))),
@@ -113,10 +126,10 @@ fn through_host(
         && let Some(found) = published::find(inspector, port)?
     {
         // For `from`, a container has the address of its node.
-        return published::serve(inspector, destination, port, found, steps);
+        return published::serve(inspector, client, port, found, steps);
     }
     let device = (!route.is_local).then_some(route.link.name.as_str());
-    Ok(match doctor::dropping_rule(transit, port, device) {
+    Ok(match doctor::dropping_rule(pools, transit, port, device) {
         Some(rule) => steps.stop("firewall", format!("dropped by {rule}")),
         None => true,
     })

@@ -157,6 +157,12 @@ async fn end(
             }
         }
     }
+    // As in the programs, no rule for the network's subnet matches its gateway.
+    let address = if network.gateways.contains(&address) {
+        crate::plumbing::DNS_ADDRESSES[usize::from(address.is_ipv6())]
+    } else {
+        address
+    };
     let is_inside = network.subnet_of(address).is_some();
     let lans = running.shared.summary().lans.clone();
     Ok(End {

@@ -7,7 +7,7 @@ use overlay_datapath::{
     bpf::{KernelInspector, SNAT_IPV4, SNAT_IPV6, program_name},
     control::{Hook, Inspect as _, OperationError, Program, Row, Table},
 };
-use overlay_model::{DirectPath, Place, PortEntry, PortKey};
+use overlay_model::{DirectPath, Place, PortEntry, PortKey, Protocol};
 
 use super::{
     host,
@@ -204,12 +204,18 @@ fn passes_firewall(
         );
         return true;
     }
-    let seen = if entry.is_host {
+    let seen = if entry.is_host && port.protocol != Protocol::Sctp {
         target(port, key, &entry)
     } else {
         port.port
     };
-    if let Some(rule) = doctor::ban(client, port, seen, &route.link.name) {
+    if let Some(rule) = doctor::ban(
+        shared.transit_pools().unwrap_or_default(),
+        client,
+        port,
+        seen,
+        &route.link.name,
+    ) {
         return steps.stop("firewall", format!("dropped by {rule}"));
     }
     steps.note(

@@ -67,7 +67,9 @@ impl Owner {
             Amendment::Names { name, aliases } => {
                 let named = self.named(&present, name, aliases);
                 // Docker tells them after the start, when the container's default route is final.
-                if named.service.is_some() && named.aliases != present.aliases {
+                if (named.service.is_some() || !named.ports.is_empty())
+                    && named.aliases != present.aliases
+                {
                     self.add_reply_routes(&named);
                     self.reroute_udp_replies(&named);
                 }
@@ -224,6 +226,7 @@ impl Owner {
         }
         published.ports.extend(present.ports.iter().cloned());
         published.ports.sort();
+        self.add_reply_routes(&published);
         self.route_port_replies(&published);
         self.save_amended(Arc::clone(present), published)
     }

@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use overlay_datapath::bpf::{Flows, HostConnection, Pins};
 use overlay_kernel::netlink::{Connection, Conntrack, Translation};
-use overlay_model::{DirectPath, PortPath, Protocol, chain};
+use overlay_model::{DirectPath, PortPath, Protocol, TransitPools, chain};
 use tracing::warn;
 
 use super::{DataPlaneError, Owner};
@@ -72,7 +72,7 @@ impl Owner {
                 direct[family] = DirectPath::Open;
                 self.reconciler.set_direct(direct)?;
                 let pools = self.reconciler.transit_pools();
-                hand_over(&self.shared.pins, |connection| {
+                hand_over(&self.shared.pins, pools, |connection| {
                     let client = connection.client.ip();
                     usize::from(client.is_ipv6()) == family
                         && !pools.iter().any(|pool| pool.contains(&client))
@@ -83,13 +83,20 @@ impl Owner {
         }
         let mut summary = self.shared.summary_mut();
         summary.port_paths = paths;
+        if summary.ports != self.reconciler.forwarded().ports {
+            summary.ports.clone_from(&self.reconciler.forwarded().ports);
+        }
         summary.forwards_ipv6 = self.reconciler.forwarded().has_ipv6;
         Ok(())
     }
 }
 
 /// Tells connection tracking of open connections that have skipped it. If that fails, it takes them for new ones.
-pub(super) fn hand_over(pins: &Pins, is_wanted: impl Fn(&HostConnection) -> bool) {
+pub(super) fn hand_over(
+    pins: &Pins,
+    pools: TransitPools,
+    is_wanted: impl Fn(&HostConnection) -> bool,
+) {
     let timeouts = [
         (
             Protocol::Tcp.number(),
@@ -112,7 +119,7 @@ pub(super) fn hand_over(pins: &Pins, is_wanted: impl Fn(&HostConnection) -> bool
                 source,
             } = connection;
             let to_front =
-                Translation::Destination((front(server.is_ipv4()), server.port()).into());
+                Translation::Destination((front(pools, server.is_ipv4()), server.port()).into());
             let translation = source.map_or(to_front, Translation::Source);
             if let Some((_, timeout)) = timeouts.iter().find(|(of, _)| *of == protocol) {
                 let connection = Connection {

@@ -89,7 +89,10 @@ impl Owner {
         if namespace.id() == present.namespace {
             return Ok(present.clone());
         }
-        let config = self.config_of(present)?;
+        let config = InterfaceConfig {
+            has_default_from_docker: true,
+            ..self.config_of(present)?
+        };
         let pair = (present.host_interface.as_str(), present.host_ifindex);
         let interface = KernelPlumbing::configure_moved(pair, present.mac, &namespace, &config)
             .map_err(|error| refused(&error))?;
@@ -163,7 +166,20 @@ impl Owner {
             mtu: present.mtu,
             transit: present.transit,
         };
-        Ok(config(&allocation, present.service.is_some()))
+        let mut config = config(&allocation, present.service.is_some());
+        // The container may also be on the bridge that has the host's address.
+        let gateway = present
+            .ipv4
+            .and_then(|(own, _)| gateway_of(&network.network, own.into()));
+        let host = self
+            .reconciler
+            .transit_pools()
+            .docker_host
+            .filter(|_| !network.internal);
+        config
+            .reply_routes
+            .extend(host.map(IpNet::from).zip(gateway));
+        Ok(config)
     }
 
     pub(crate) fn remove_interface(&mut self, pair: &Pair) {

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use super::{KernelReconciler, Owner, edge::FORWARDING};
 use crate::{
     clock::unix_time,
-    plumbing::lro,
+    plumbing::{legacy::Record, lro},
     problems::{Kind, Problem, RETRYING},
 };
 
@@ -146,7 +146,7 @@ impl Owner {
         Ok(repairs)
     }
 
-    /// Assigns new transit addresses to endpoints if another route on the host conflicts with their pool, and keeps the
+    /// Assigns new transit addresses to endpoints if their pool has moved, and keeps the
     /// pools reachable.
     fn follow_routes(&mut self) -> Result<(), OperationError> {
         let relocated = self
@@ -163,6 +163,7 @@ impl Owner {
             })?;
         let pools = relocated.unwrap_or_default();
         if pools != self.reconciler.transit_pools() {
+            info!(pools = ?Vec::from_iter(pools.iter()), "updating the transit addresses");
             let directory = self.shared.directory();
             self.reconciler.move_transit(pools, directory.iter())?;
         }
@@ -271,7 +272,28 @@ impl Owner {
         } else if !repairs.is_empty() {
             self.count(&repairs);
         }
+        self.follow_legacy_rules();
         self.update_summary();
+    }
+
+    /// A script for 0.4.0 may add its rules after the agent's start. Once containers run, `doctor` asks for the setting instead.
+    fn follow_legacy_rules(&mut self) {
+        if !self.reconciler.plumbing().has_legacy_rules()
+            || self.reconciler.transit_pools().are_legacy
+            || self.shared.settings.outside.legacy_addresses.is_some()
+            || self.shared.directory().len() > 0
+        {
+            return;
+        }
+        if let Err(error) = Record::of(&self.shared.settings.data_dir).write(true) {
+            return warn!(
+                error = chain(&error),
+                "could not change to the addresses of 0.4.0"
+            );
+        }
+        info!("using the addresses of 0.4.0, because firewall rules name them");
+        self.reconciler.plumbing().use_legacy_addresses();
+        self.refresh();
     }
 
     pub(super) fn sweep(&mut self) {

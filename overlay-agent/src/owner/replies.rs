@@ -60,6 +60,29 @@ impl Owner {
         });
     }
 
+    /// Moves a container's default routes to its oldest other endpoint that leads outside. Docker does that among its own.
+    pub(super) fn hand_over_default(&self, leaving: &Attachment) {
+        let mut others: Vec<_> = self
+            .shared
+            .directory()
+            .all_of_namespace(leaving.namespace)
+            .cloned()
+            .collect();
+        others.retain(|other| other.id != leaving.id && !other.is_dockers);
+        others.sort_by_key(|other| other.host_ifindex);
+        for default in leaving.addresses().map(routes::everywhere) {
+            let heir = others.iter().find_map(|other| {
+                let mut routes = self.config_of(other).ok()?.via.into_iter();
+                Some((other, routes.find(|(to, _)| *to == default)?.1))
+            });
+            if let Some((heir, gateway)) = heir {
+                self.change_routes(heir, |socket| {
+                    routes::inherit_default(socket, &leaving.interface, &heir.interface, gateway)
+                });
+            }
+        }
+    }
+
     /// Keeps the replies from an endpoint's own published ports on its interface, which may not have the default route.
     pub(super) fn route_port_replies(&self, endpoint: &Attachment) {
         let ports = udp_targets(endpoint.ports.iter());

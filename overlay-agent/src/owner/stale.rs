@@ -10,8 +10,11 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
+use overlay_datapath::bpf::FRONT_IPV6;
 use overlay_kernel::netlink::{Connection, Conntrack, Selection};
-use overlay_model::{Attachment, Forwarded, PortKey, Protocol, TransitPools, transit_position};
+use overlay_model::{
+    Attachment, Forwarded, HostPort, PortKey, Protocol, TransitPools, transit_position,
+};
 
 use super::{DataPlaneError, Owner};
 use crate::plumbing::front;
@@ -26,6 +29,8 @@ pub(super) struct Stale {
     is_due: bool,
     /// The ports that the selections account for.
     forwarded: Forwarded,
+    /// The transit addresses of the tasks that have lost a port since the last sweep.
+    unpublished: BTreeSet<IpAddr>,
     /// The transit pools at the last sweep.
     pools: TransitPools,
 }
@@ -36,6 +41,7 @@ impl Stale {
             selections: [Selection::All].into(),
             is_due: true,
             forwarded: Forwarded::default(),
+            unpublished: BTreeSet::new(),
             pools,
         }
     }
@@ -63,9 +69,10 @@ impl Stale {
         let before = mem::replace(&mut self.forwarded, now.clone());
         for closed in opened(now, &before).filter(|key| key.address.is_ipv4() || now.has_ipv6) {
             for role in [Selection::Client, Selection::Receiver] {
-                self.note_address(role, front(closed.address.is_ipv4()));
+                self.note_address(role, front(self.pools, closed.address.is_ipv4()));
             }
         }
+        self.note_tasks(&before, now);
         for key in opened(&before, now).filter(|key| key.protocol == Protocol::Udp) {
             self.is_due = true;
             self.note(match key.address {
@@ -73,6 +80,26 @@ impl Stale {
                 IpAddr::V4(_) if key.is_range() => Selection::All,
                 IpAddr::V4(_) => Selection::UdpPort(key.port),
             });
+        }
+    }
+
+    fn note_tasks(&mut self, before: &Forwarded, now: &Forwarded) {
+        let mut tasks: Vec<&IpAddr> = before
+            .tasks
+            .keys()
+            .filter(|it| !now.tasks.contains_key(it))
+            .collect();
+        for (key, port) in &before.ports {
+            let Some(port) = port else { continue };
+            match now.ports.get(key) {
+                Some(Some(next)) if next.clients != port.clients => self.note_all(),
+                Some(Some(next)) => self.is_due |= next != port && !next.tasks.is_empty(),
+                Some(None) | None => tasks.extend(&port.tasks),
+            }
+        }
+        for task in tasks {
+            self.unpublished.insert(*task);
+            self.note_address(Selection::Receiver, *task);
         }
     }
 }
@@ -121,7 +148,7 @@ impl Owner {
         }
         let directory = self.shared.directory();
         let is_gone = |protocol, end: SocketAddr| {
-            if end.ip() == front(end.is_ipv4()) {
+            if end.ip() == front(pools, end.is_ipv4()) {
                 let mut ports = forwarded.ports.keys();
                 return !ports.any(|key| {
                     key.protocol.number() == protocol && key.ports().contains(&end.port())
@@ -130,8 +157,9 @@ impl Owner {
             let mut positions = pools
                 .iter()
                 .filter_map(|pool| transit_position(pool, end.ip()));
-            self.stale.pools.iter().any(|pool| pool.contains(&end.ip()))
-                && !positions.any(|it| directory.has_transit(it))
+            end.ip() == front(self.stale.pools, end.is_ipv4())
+                || self.stale.pools.iter().any(|pool| pool.contains(&end.ip()))
+                    && !positions.any(|it| directory.has_transit(it))
         };
         let is_stale = |connection: &Connection, receiver: SocketAddr| {
             let Connection {
@@ -139,36 +167,59 @@ impl Owner {
                 client,
                 server,
             } = *connection;
-            if receiver.ip() == front(receiver.is_ipv4()) {
-                return !is_published(forwarded, protocol, server);
+            let port = published(forwarded, protocol, server);
+            if receiver.ip() == front(pools, receiver.is_ipv4()) {
+                return port.is_none();
+            }
+            let is_task = forwarded.tasks.contains_key(&receiver.ip());
+            if receiver != server && (is_task || self.stale.unpublished.contains(&receiver.ip())) {
+                return match port {
+                    Some(Some(port)) => {
+                        !is_task
+                            || !admits(port, client.ip())
+                                && !self.reconciler.is_own_address(client.ip())
+                    }
+                    // Otherwise it is the administrator's translation.
+                    Some(None) | None => self.stale.unpublished.contains(&receiver.ip()),
+                };
             }
             is_gone(protocol, client)
                 || is_gone(protocol, receiver)
                 || protocol == Protocol::Udp.number()
                     && self.reconciler.is_own_address(server.ip())
-                    && is_published(forwarded, protocol, server)
+                    && port.is_some()
         };
         let mut conntrack = Conntrack::open()?;
         for selection in &self.stale.selections {
             conntrack.remove_if(*selection, is_stale)?;
         }
         self.stale.selections.clear();
+        self.stale.unpublished.clear();
         (self.stale.pools, self.stale.is_due) = (pools, false);
         Ok(())
     }
 }
 
-fn is_published(forwarded: &Forwarded, protocol: u8, server: SocketAddr) -> bool {
+fn admits(port: &HostPort, client: IpAddr) -> bool {
+    (port.clients.as_ref()).is_none_or(|all| all.iter().any(|it| it.contains(&client)))
+}
+
+fn published(
+    forwarded: &Forwarded,
+    protocol: u8,
+    mut server: SocketAddr,
+) -> Option<&Option<HostPort>> {
+    if server.ip() == IpAddr::from(FRONT_IPV6) {
+        server.set_ip(Ipv6Addr::LOCALHOST.into());
+    }
     let mut protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter();
-    let Some(protocol) = protocols.find(|it| it.number() == protocol) else {
-        return false;
-    };
+    let protocol = protocols.find(|it| it.number() == protocol)?;
     let every: IpAddr = if server.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()
     } else {
         Ipv6Addr::UNSPECIFIED.into()
     };
-    [every, server.ip()].into_iter().any(|address| {
+    [every, server.ip()].into_iter().find_map(|address| {
         let port = PortKey {
             address,
             protocol,
@@ -184,6 +235,7 @@ fn is_published(forwarded: &Forwarded, protocol: u8, server: SocketAddr) -> bool
                 },
             )
             .rev();
-        !forwarded.taken.contains(&port) && below.any(|(key, _)| key.overlaps(&port))
+        let (_, found) = below.find(|(key, _)| key.overlaps(&port))?;
+        (!forwarded.taken.contains(&port)).then_some(found)
     })
 }

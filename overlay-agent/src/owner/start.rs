@@ -27,7 +27,8 @@ use super::{
 use crate::{
     plumbing::{
         DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay,
-        boot::AWAITS_DOCKER, local_ports, lro, neighbour_limit, open_dns_namespace,
+        boot::{AWAITS_DOCKER, has_data_plane},
+        legacy, local_ports, lro, neighbour_limit, open_dns_namespace,
     },
     problems::Problems,
     shared::{Directory, Shared},
@@ -61,24 +62,36 @@ pub(crate) fn start(
     }
     let mut pools = TransitPools::default();
     let mut dns_namespace = None;
+    let is_first = !plumbing.has_tunnel()? && !is_mounted(&settings.run_dir);
+    let are_legacy = keeps_legacy_addresses(&settings)?;
     if settings.outside.enabled {
-        pools = plumbing.enable_gateway(settings.outside.pools)?;
+        pools = plumbing.enable_gateway(settings.outside.pools, are_legacy, plan.desired.this)?;
         dns_namespace = dns_namespace_for(&settings.dns);
     }
     if let Some(namespace) = &dns_namespace {
         plumbing.use_dns_namespace(Arc::clone(namespace));
     }
-    let is_first = !plumbing.has_tunnel()? && !is_mounted(&settings.run_dir);
-    let run_dir = settings.run_dir.clone();
+    let (run_dir, data_dir) = (settings.run_dir.clone(), settings.data_dir.clone());
     let outside = (pools, dns_namespace);
     take_over(settings, plan, plumbing, outside, listeners).inspect_err(|_| {
-        if is_first && let Err(error) = remove_datapath(&run_dir) {
+        if is_first && let Err(error) = remove_datapath(&run_dir).and_then(|()| Ok(Store::remove_if_unused(&data_dir)?)) {
             warn!(
                 error = chain(&error),
                 "could not clean up after the failed start; run `overlay-agent uninstall` to remove what is left"
             );
         }
     })
+}
+
+/// Only the setting takes these addresses from a host, or changes those of running containers.
+fn keeps_legacy_addresses(settings: &Settings) -> Result<bool, DataPlaneError> {
+    let had = Store::has_legacy_addresses(&settings.data_dir)?;
+    let keeps = (settings.outside.legacy_addresses)
+        .unwrap_or_else(|| had || !has_data_plane() && !legacy::rules().is_empty());
+    if keeps != had {
+        legacy::Record::of(&settings.data_dir).write(keeps)?;
+    }
+    Ok(keeps)
 }
 
 /// The DNS server's namespace, if the server listens on the default address and port.
@@ -171,7 +184,7 @@ fn take_over(
     let probes = ensure_probes(&mut reconciler, probe_namespace.as_ref(), &settings);
     reconciler.set_probes(&probes);
     // Before the programs that carry them are replaced.
-    edge::hand_over(&pins, |connection| connection.source.is_some());
+    edge::hand_over(&pins, pools, |connection| connection.source.is_some());
     reconciler.balance(&plan.services)?;
     let started = Instant::now();
     let written = reconciler.apply_desired(Arc::clone(&desired), plan.exact, directory.iter())?;

@@ -23,7 +23,7 @@ use serde::Deserialize;
 use tracing::{info, warn};
 
 use super::addresses::Cooldown;
-use crate::plumbing::host_interface;
+use crate::plumbing::{host_interface, legacy::Record};
 
 const DIRECTORY: &str = "endpoints";
 const EXTENSION: &str = "json";
@@ -75,6 +75,30 @@ impl Store {
         let directory = data_dir.join(DIRECTORY);
         fs::create_dir_all(&directory).map_err(FileError::of("create", &directory))?;
         Ok(Self { directory })
+    }
+
+    /// Whether the host has the addresses of 0.4.0. The first call must precede [`Self::open`]: only the directory shows that an
+    /// earlier release has run.
+    pub(crate) fn has_legacy_addresses(data_dir: &Path) -> Result<bool, StoreError> {
+        let record = Record::of(data_dir);
+        if let Some(recorded) = record.read()? {
+            return Ok(recorded);
+        }
+        let has_run = data_dir.join(DIRECTORY).exists();
+        fs::create_dir_all(data_dir).map_err(FileError::of("create", data_dir))?;
+        record.write(has_run)?;
+        Ok(has_run)
+    }
+
+    /// Removes what a failed first start has made. The directory must not stay without the record.
+    pub(super) fn remove_if_unused(data_dir: &Path) -> Result<(), StoreError> {
+        let record = Record::of(data_dir);
+        let remove_directory =
+            || overlay_files::if_exists(fs::remove_dir(data_dir.join(DIRECTORY)));
+        if record.read()? == Some(false) && remove_directory().is_ok() {
+            record.remove()?;
+        }
+        Ok(())
     }
 
     pub(super) fn cooldown(&self) -> Cooldown {

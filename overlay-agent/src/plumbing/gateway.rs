@@ -7,8 +7,10 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_datapath::control::{
-    Action, DriftKind, Gateway, OperationError, OperationErrorKind, Repair,
+pub(crate) use overlay_datapath::control::planner::front;
+use overlay_datapath::{
+    bpf::gateway_address,
+    control::{Action, DriftKind, Gateway, OperationError, OperationErrorKind, Repair},
 };
 use overlay_kernel::netlink::{
     Error, Link, LinkFlags, Namespace, Socket, VethPair, ruleset_generation,
@@ -28,25 +30,29 @@ use super::{
     pools::{Overlap, Pools},
     probes, rules,
     rules::Rules,
-    sysctl::{forward_ipv4, has_ipv6, set_ipv6},
+    sysctl::{self, forward_ipv4, has_ipv6, set_ipv6},
 };
 
 /// The near end.
 pub(crate) const NEAR: &str = "ovgw";
 pub(super) const FAR: &str = "ovgw-far";
 
-/// The largest MTU of a veth. The route's MTU limits packets to containers: larger ones are fragmented or refused.
+/// The largest MTU of a veth.
 pub(super) const MTU: u32 = 65_535;
 
-/// The DNS server's address; also the source address of packets from the host to containers.
+/// The DNS server's address.
 pub(crate) const DNS_V4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
 pub(crate) const DNS_V6: Ipv6Addr = Ipv6Addr::new(0xfd6f, 0x7665, 0x726c, 0x53, 0, 0, 0, 0x53);
 pub(crate) const DNS_ADDRESSES: [IpAddr; 2] = [IpAddr::V4(DNS_V4), IpAddr::V6(DNS_V6)];
 pub(crate) const DNS_PORT: u16 = 53;
 
-/// The address to which the host forwards the clients of published ports.
-pub(crate) fn front(is_v4: bool) -> IpAddr {
-    overlay_datapath::bpf::front(is_v4).into()
+/// The source of the host's packets to its containers, and the address that they reach at their gateway.
+pub(crate) fn host_address(pools: TransitPools, is_v4: bool) -> IpAddr {
+    match pools.docker_host {
+        _ if pools.are_legacy => DNS_ADDRESSES[usize::from(!is_v4)],
+        Some(address) if is_v4 => address,
+        Some(_) | None => gateway_address(is_v4).into(),
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -105,6 +111,8 @@ pub(super) struct HostGateway {
     pub(super) firewall_read_at: Option<u32>,
     /// For IPv4 and IPv6, at that time.
     pub(super) has_bans: [bool; 2],
+    /// Whether forward rules named the addresses of 0.4.0 at that time.
+    pub(super) has_legacy_rules: bool,
 }
 
 impl HostGateway {
@@ -138,20 +146,28 @@ impl HostGateway {
         {
             return Err(overlap.into());
         }
+        if !self.is_clean {
+            self.firewall_read_at = None;
+            self.follow_firewall(pools);
+        }
         let mut repairs = Vec::new();
         repairs.extend(self.rules.ensure(pools, forwarded)?.map(|action| Repair {
             kind: DriftKind::Rules,
             object: "table overlay".to_owned(),
             action,
         }));
-        self.follow_firewall();
+        let docker = self.rules.docker.clone();
+        self.follow_firewall(pools);
+        if self.rules.docker != docker {
+            self.rules.publish(forwarded)?;
+        }
         self.enable_forwarding(forwarded)?;
         let was_created = present.is_none();
         let link = match present {
             Some(link) => link,
             None => create(socket)?,
         };
-        let configured = self.configure(socket, &link, pools, mtu);
+        let configured = self.configure(socket, &link, pools);
         let (far, was_changed) = match configured {
             Ok(configured) => configured,
             Err(error) => {
@@ -185,13 +201,15 @@ impl HostGateway {
     }
 
     /// Others' chains may be long, so they are only read after a change.
-    fn follow_firewall(&mut self) {
+    fn follow_firewall(&mut self, pools: TransitPools) {
         let generation = ruleset_generation();
         if generation.is_none() || generation != self.firewall_read_at {
             let firewall = Firewall::read();
-            let is_in_order = firewall.accept_gateway();
+            let is_in_order = firewall.accept_gateway(pools);
             self.firewall_read_at = generation.filter(|_| is_in_order);
             self.has_bans = firewall.has_bans();
+            self.has_legacy_rules = firewall.has_legacy_rules();
+            self.rules.docker = firewall.of_docker(pools);
         }
     }
 
@@ -270,7 +288,6 @@ impl HostGateway {
         socket: &mut Socket,
         near: &Link,
         pools: TransitPools,
-        mtu: u32,
     ) -> Result<(u32, bool), Error> {
         let far = match near.peer_ifindex {
             Some(ifindex) => socket.link_by_index(ifindex)?,
@@ -294,6 +311,8 @@ impl HostGateway {
             set_ipv6(NEAR, "disable_ipv6", "0")?;
         }
         forward_ipv4(NEAR)?;
+        // For the host's connections to published ports at 127.0.0.1.
+        sysctl::change(true, NEAR, "route_localnet", 1)?;
         for (address, length) in addresses(pools) {
             was_changed |= ensure_address(socket, near.ifindex, address, length)?;
         }
@@ -302,7 +321,7 @@ impl HostGateway {
             self.is_clean = true;
         }
         for pool in pools.iter() {
-            was_changed |= ensure_pool(socket, near.ifindex, pool, mtu)?;
+            was_changed |= ensure_pool(socket, near.ifindex, pool, pools)?;
         }
         prefer_main_table(socket, near.ifindex, pools)?;
         Ok((far.ifindex, was_changed))
@@ -378,9 +397,14 @@ pub(super) fn configure_end(
 }
 
 fn addresses(pools: TransitPools) -> impl Iterator<Item = (IpAddr, u8)> {
-    let v4 = pools.ipv4.map(|_| (DNS_V4.into(), 32));
-    let v6 = pools.ipv6.map(|_| (DNS_V6.into(), 128));
-    v4.into_iter().chain(v6)
+    pools.iter().flat_map(|pool| {
+        let is_v4 = pool.addr().is_ipv4();
+        [
+            DNS_ADDRESSES[usize::from(!is_v4)],
+            gateway_address(is_v4).into(),
+        ]
+        .map(|it| (it, pool.max_prefix_len()))
+    })
 }
 
 pub(super) fn ensure_address(

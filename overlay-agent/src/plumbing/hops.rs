@@ -8,7 +8,7 @@ use overlay_kernel::netlink::{Error, Resolved, Route, Socket};
 use overlay_model::{TransitPools, transit_address};
 
 use super::{
-    gateway::{DNS_V4, DNS_V6, MTU, front},
+    gateway::{DNS_V4, DNS_V6, MTU, front, host_address},
     pools,
     sysctl::has_ipv6,
 };
@@ -31,7 +31,9 @@ const RULE_PRIORITY: u32 = 53;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NextHop {
     address: IpAddr,
-    mtu: u32,
+    /// Of the packets that take the route.
+    source: IpAddr,
+    mtu: Option<u32>,
 }
 
 impl NextHop {
@@ -40,12 +42,14 @@ impl NextHop {
         if is_ipv4 {
             Self {
                 address: NEXT_HOP_V4.into(),
-                mtu,
+                source: DNS_V4.into(),
+                mtu: Some(mtu),
             }
         } else {
             Self {
                 address: NEXT_HOP_V6.into(),
-                mtu: mtu.max(MIN_IPV6_MTU),
+                source: DNS_V6.into(),
+                mtu: Some(mtu.max(MIN_IPV6_MTU)),
             }
         }
     }
@@ -56,20 +60,25 @@ pub(super) fn is_next_hop(address: IpAddr) -> bool {
     address == NEXT_HOP_V4 || address == NEXT_HOP_V6
 }
 
-/// The routes from the host to its containers.
+/// The routes from the host to its containers. They have no MTU: the programs deliver packets of any size, and only they know the path
+/// to a client's task.
 pub(super) fn ensure_pool(
     socket: &mut Socket,
     ifindex: u32,
     pool: IpNet,
-    mtu: u32,
+    pools: TransitPools,
 ) -> Result<bool, Error> {
     let destination = (pool.network(), pool.prefix_len());
-    let hop = NextHop::new(pool.addr().is_ipv4(), mtu);
+    let is_v4 = pool.addr().is_ipv4();
+    let hop = NextHop {
+        source: host_address(pools, is_v4),
+        mtu: None,
+        ..NextHop::new(is_v4, MTU)
+    };
     let was_added = ensure_route(socket, ifindex, destination, hop)?;
-    Ok(ensure_front(socket, ifindex, front(pool.addr().is_ipv4()).into())? || was_added)
+    Ok(ensure_front(socket, ifindex, front(pools, is_v4).into())? || was_added)
 }
 
-/// This route has no MTU: only the programs know the path to a client's task.
 fn ensure_front(socket: &mut Socket, ifindex: u32, front: IpNet) -> Result<bool, Error> {
     let (address, length) = (front.addr(), front.prefix_len());
     let is_right = |found: Resolved| found.ifindex == ifindex && found.gateway.is_none();
@@ -87,7 +96,7 @@ pub(super) fn prefer_main_table(
     pools: TransitPools,
 ) -> Result<(), Error> {
     for pool in pools.iter() {
-        let front = front(pool.addr().is_ipv4());
+        let front = front(pools, pool.addr().is_ipv4());
         let first = transit_address(pool, 1).unwrap_or(pool.addr());
         for (net, probe) in [(pool, first), (front.into(), front)] {
             let is_hidden = !socket
@@ -115,14 +124,10 @@ pub(super) fn ensure_route(
         return Ok(false);
     }
     let (first, length) = destination;
-    let source: IpAddr = match first {
-        IpAddr::V4(_) => DNS_V4.into(),
-        IpAddr::V6(_) => DNS_V6.into(),
-    };
     let route = Route {
         is_gateway_on_link: true,
-        preferred_source: Some(source),
-        mtu: Some(hop.mtu),
+        preferred_source: Some(hop.source),
+        mtu: hop.mtu,
         ..Route::via(first, length, ifindex, hop.address)
     };
     socket.replace_route(&route)?;
@@ -145,11 +150,14 @@ fn has_route(
             .unwrap_or(first),
     };
     socket.lookup(probe, None).is_ok_and(|found| {
-        found.ifindex == ifindex && found.gateway == Some(hop.address) && found.mtu == Some(hop.mtu)
+        found.ifindex == ifindex
+            && found.gateway == Some(hop.address)
+            && found.mtu == hop.mtu
+            && found.preferred_source == Some(hop.source)
     })
 }
 
-/// Removes the routes to pools that are not used any more.
+/// Removes the routes to pools and front addresses that are not used any more.
 pub(super) fn remove_other_pools(
     socket: &mut Socket,
     ifindex: u32,
@@ -160,9 +168,18 @@ pub(super) fn remove_other_pools(
         others.extend(pools::of_gateway(socket, is_ipv4)?);
     }
     others.retain(|other| pools.iter().all(|pool| pool != *other));
-    for other in &others {
+    let to_pools = others.iter().map(|other| {
         let hop = NextHop::new(other.addr().is_ipv4(), MTU).address;
-        let route = Route::via(other.network(), other.prefix_len(), ifindex, hop);
+        Route::via(other.network(), other.prefix_len(), ifindex, hop)
+    });
+    let listed = socket.routes(true)?.into_iter();
+    let to_fronts = listed
+        .filter(|it| {
+            it.ifindex == Some(ifindex) && it.table == pools::MAIN_TABLE && it.gateway.is_none()
+        })
+        .filter(|it| it.prefix_length == 32 && it.destination != front(pools, true))
+        .map(|it| Route::on_link(it.destination, 32, ifindex));
+    for route in to_pools.chain(to_fronts) {
         match socket.delete_route(&route) {
             Err(error) if !error.is_not_found() => return Err(error),
             Ok(()) | Err(_) => {}

@@ -5,6 +5,7 @@ pub(crate) mod boot;
 #[cfg(test)]
 mod datapath_tests;
 mod dns;
+pub(crate) mod docker_ranges;
 pub(crate) mod firewall;
 pub(crate) mod foreign;
 pub(crate) mod forwarding;
@@ -12,6 +13,7 @@ mod gateway;
 pub(crate) mod groups;
 mod headroom;
 mod hops;
+pub(crate) mod legacy;
 mod local_ports;
 pub(crate) mod lro;
 mod mac;
@@ -42,9 +44,10 @@ pub(crate) use dns::{
 use gateway::HostGateway;
 pub(crate) use gateway::{
     DNS_ADDRESSES, DNS_PORT, DNS_V4, DNS_V6, GatewayError, NEAR as GATEWAY_NAME, front,
+    host_address,
 };
 pub(crate) use local_ports::local_ports;
-pub(crate) use nft::NFT;
+pub(crate) use nft::{NFT, text as nft_text};
 use nix::net::if_::if_indextoname;
 use overlay_api::types::EndpointState;
 use overlay_datapath::{
@@ -106,6 +109,7 @@ impl KernelPlumbing {
             rules: rules::Rules::new(port),
             firewall_read_at: None,
             has_bans: [false; 2],
+            has_legacy_rules: false,
         };
         Ok(Self {
             socket: Socket::open()?,
@@ -149,16 +153,35 @@ impl KernelPlumbing {
         self.reserved.shared_with_docker = ports;
     }
 
-    /// Enables the gateway for outside access. Returns the transit pools: the configured ones, or else unused ones.
+    /// Enables the gateway for outside access. Returns the transit pools: the configured ones, or else chosen ones. `this` is the
+    /// node's underlay address.
     pub(crate) fn enable_gateway(
         &mut self,
         configured: Option<TransitPools>,
+        are_legacy: bool,
+        this: IpAddr,
     ) -> Result<TransitPools, netlink::Error> {
         self.gateway.pools = Some(Pools::find(&mut self.socket, configured));
+        self.gateway.rules.this = this;
+        if are_legacy {
+            self.use_legacy_addresses();
+        }
         Ok(self.relocate_pools()?.unwrap_or_default())
     }
 
-    /// Moves automatically chosen pools that conflict with other routes on the host. Returns the pools, or `None` if
+    /// Whether the forward rules that were read last name the addresses of 0.4.0.
+    pub(crate) fn has_legacy_rules(&self) -> bool {
+        self.gateway.has_legacy_rules
+    }
+
+    /// Call [`Self::relocate_pools`] next.
+    pub(crate) fn use_legacy_addresses(&mut self) {
+        if let Some(pools) = &mut self.gateway.pools {
+            (pools.current.are_legacy, self.gateway.is_clean) = (true, false);
+        }
+    }
+
+    /// Adapts the pools to Docker's bridges and to the host's routes. Returns the pools, or `None` if
     /// the gateway is disabled.
     pub(crate) fn relocate_pools(&mut self) -> Result<Option<TransitPools>, netlink::Error> {
         let Some(pools) = &mut self.gateway.pools else {

@@ -106,3 +106,14 @@ fn run(arguments: &[&str], input: Option<&str>) -> Result<Output, RulesError> {
         .wait_with_output()
         .map_err(|source| RulesError::Run { source })
 }
+
+/// An object as people read it; `None` if nft fails.
+pub(crate) fn text(object: &[&str]) -> Option<String> {
+    let output = Command::new(NFT)
+        .arg("list")
+        .args(object)
+        .env("LC_ALL", "C")
+        .output();
+    let listing = output.ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8_lossy(&listing.stdout).into_owned())
+}

@@ -62,6 +62,8 @@ pub(crate) struct InterfaceConfig {
     pub(crate) via: Vec<(IpNet, IpAddr)>,
     /// Like `via`, but only for packets with the interface's own source address, such as replies.
     pub(crate) reply_routes: Vec<(IpNet, IpAddr)>,
+    /// Whether Docker adds the default route among `via`, if it chooses this interface.
+    pub(crate) has_default_from_docker: bool,
     /// Gateways that need a permanent neighbour entry.
     pub(crate) silent_gateways: Vec<IpAddr>,
 }

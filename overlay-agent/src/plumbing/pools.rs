@@ -1,16 +1,19 @@
-//! The transit address pools: the configured ones, or ranges that nothing else on this host uses.
+//! The transit address pools: the configured ones, a part of a range of Docker's, or ranges that nothing else on this host uses.
 
 use ipnet::IpNet;
 use overlay_kernel::netlink::{Error, Link, ListedRoute, Socket};
-use overlay_model::{TransitPools, free_transit_pool, subnet, transit_conflict};
+use overlay_model::{
+    TransitPools, free_transit_pool, subnet, transit_conflict, upper_transit_pool,
+};
 
 use super::{
+    docker_ranges::DockerRanges,
     gateway::{FAR, NEAR},
     hops::is_next_hop,
 };
 
 /// The kernel's number of the main routing table.
-const MAIN_TABLE: u32 = 254;
+pub(super) const MAIN_TABLE: u32 = 254;
 
 /// The pools, and whether the agent may choose others.
 #[derive(Clone, Copy, Debug)]
@@ -47,19 +50,59 @@ impl Pools {
             current: TransitPools {
                 ipv4: of_family(usual.ipv4),
                 ipv6: of_family(usual.ipv6),
+                ..usual
             },
             are_fixed: false,
         }
     }
 
-    /// Moves pools that conflict with other routes on the host, unless the user configured them.
+    fn follow_docker(&mut self, socket: &mut Socket) -> Result<(), Error> {
+        let pools = &mut self.current;
+        let Some(present) = pools.ipv4 else {
+            return Ok(());
+        };
+        let docker = if pools.are_legacy {
+            DockerRanges::default()
+        } else {
+            DockerRanges::read(socket)?
+        };
+        pools.docker_host = docker.host;
+        if self.are_fixed {
+            let has_room =
+                |range: &IpNet| range.contains(&present) && range.network() != present.network();
+            pools.docker_range = docker.ranges.into_iter().find(has_room);
+            return Ok(());
+        }
+        for range in docker.ranges {
+            if let Some(pool) = upper_transit_pool(range)
+                && transit_conflict(pool, &others(socket, pool, Some(range))?.0).is_none()
+            {
+                (pools.ipv4, pools.docker_range) = (Some(pool), Some(range));
+                return Ok(());
+            }
+        }
+        pools.docker_range = None;
+        if matches!(present, IpNet::V4(it) if it.addr().is_private()) {
+            pools.ipv4 = TransitPools::usual().ipv4;
+        }
+        Ok(())
+    }
+
+    /// Moves pools into a range of Docker's, and away from other routes on the host, unless the user configured them.
     pub(super) fn relocate(&mut self, socket: &mut Socket) -> Result<(), Error> {
+        self.follow_docker(socket)?;
         if self.are_fixed {
             return Ok(());
         }
-        let TransitPools { ipv4, ipv6 } = &mut self.current;
-        for pool in [ipv4, ipv6].into_iter().flatten() {
-            let (others, routes) = others(socket, *pool)?;
+        let TransitPools {
+            ipv4,
+            ipv6,
+            docker_range,
+            ..
+        } = &mut self.current;
+        let ipv4 = ipv4.as_mut().filter(|_| docker_range.is_none());
+        for pool in ipv4.into_iter().chain(ipv6) {
+            let (others, routes) = others(socket, *pool, None)?;
             let Some(conflict) = transit_conflict(*pool, &others) else {
                 continue;
             };
@@ -127,7 +170,7 @@ fn find(
     conflict: impl Fn(IpNet, &[IpNet]) -> Option<IpNet>,
 ) -> Result<Option<Overlap>, Error> {
     for pool in pools.iter() {
-        let (_, mut routes) = others(socket, pool)?;
+        let (_, mut routes) = others(socket, pool, pools.docker_range)?;
         routes.retain(&is_relevant);
         let others: Vec<IpNet> = routes.iter().filter_map(net).collect();
         if let Some(route) = conflict(pool, &others) {
@@ -154,14 +197,23 @@ pub(super) fn of_gateway(socket: &mut Socket, is_ipv4: bool) -> Result<Vec<IpNet
     Ok(routes.iter().filter_map(net).collect())
 }
 
-/// The routes in the family of `pool` that are not the gateway's, and their destinations.
-fn others(socket: &mut Socket, pool: IpNet) -> Result<(Vec<IpNet>, Vec<ListedRoute>), Error> {
+/// The routes in the family of `pool` that are neither the gateway's nor for all of Docker's range, and their destinations.
+fn others(
+    socket: &mut Socket,
+    pool: IpNet,
+    docker_range: Option<IpNet>,
+) -> Result<(Vec<IpNet>, Vec<ListedRoute>), Error> {
     let mut own = Vec::new();
     for name in [NEAR, FAR] {
         own.extend(socket.find_link(name)?.map(|link: Link| link.ifindex));
     }
     let mut routes = socket.routes(pool.addr().is_ipv4())?;
     routes.retain(|route| !route.ifindex.is_some_and(|ifindex| own.contains(&ifindex)));
+    if let Some(range) = docker_range {
+        routes.retain(|route| {
+            net(route).is_some_and(|it| !it.contains(&range) && it.addr() != range.broadcast())
+        });
+    }
     Ok((routes.iter().filter_map(net).collect(), routes))
 }
 

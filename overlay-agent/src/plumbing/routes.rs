@@ -12,7 +12,7 @@ use overlay_model::Attachment;
 
 use super::{DNS_ADDRESSES, InterfaceConfig};
 
-/// Base metric: lower priority than routes that the user adds. Adding the interface index puts the first network first.
+/// Base metric: lower priority than routes that the user adds. The interface index is added, so that several interfaces can have the same route.
 const METRIC: u32 = 8192;
 
 /// Number of the first routing table for a single network; the interface's number is added.
@@ -32,24 +32,57 @@ const OWN_ROUTES: u32 = 31_998;
 const OWN_DEFAULT: u32 = 31_999;
 const OF_SOURCES: u32 = 32_000;
 
-/// Adds the routes through one interface.
+/// Adds the routes through one interface. A container has one default route, because scripts read their host from it.
 pub(super) fn add(
     socket: &mut Socket,
     config: &InterfaceConfig,
     interface: &str,
     ifindex: u32,
 ) -> Result<(), Error> {
-    for via in &config.via {
-        let metric = Some(METRIC + ifindex);
-        add_route(
-            socket,
-            &Route {
-                metric,
-                ..route(via, ifindex)
-            },
-        )?;
+    for via @ (destination, gateway) in &config.via {
+        if destination.prefix_len() > 0
+            || !config.has_default_from_docker && default_route(socket, *gateway).is_none()
+        {
+            add_to_main(socket, via, ifindex)?;
+        }
     }
     add_replies(socket, config, interface, ifindex)
+}
+
+/// Adds a default route through `interface`, if the container would have none without the interface `leaving`.
+pub(crate) fn inherit_default(
+    socket: &mut Socket,
+    leaving: &str,
+    interface: &str,
+    gateway: IpAddr,
+) -> Result<(), Error> {
+    let leaving = socket.find_link(leaving)?.map(|link| link.ifindex);
+    if default_interface(socket, gateway) != leaving {
+        return Ok(());
+    }
+    let ifindex = socket.link_by_name(interface)?.ifindex;
+    add_to_main(socket, &(everywhere(gateway), gateway), ifindex)
+}
+
+fn add_to_main(socket: &mut Socket, via: &(IpNet, IpAddr), ifindex: u32) -> Result<(), Error> {
+    let metric = Some(METRIC + ifindex);
+    add_route(
+        socket,
+        &Route {
+            metric,
+            ..route(via, ifindex)
+        },
+    )
+}
+
+/// Whether a default route can only lead through one interface, once Docker adds it.
+fn awaits_default(socket: &mut Socket, config: &InterfaceConfig) -> Result<bool, Error> {
+    let leads_out = config
+        .via
+        .iter()
+        .any(|(destination, _)| destination.prefix_len() == 0);
+    // The other one is the loopback device.
+    Ok(leads_out && socket.links()?.iter().filter(|link| link.is_up()).count() <= 2)
 }
 
 /// Gives an interface a table of its own if packets from its addresses would not leave through it.
@@ -66,8 +99,11 @@ pub(crate) fn add_replies(
             .addresses()
             .map(|(address, _)| address)
             .find(|address| address.is_ipv4() == gateway.is_ipv4());
-        let found = socket.lookup(probe(*destination), source);
-        if !found.is_ok_and(|found| found.ifindex == ifindex) {
+        let is_right = match socket.lookup(probe(*destination), source) {
+            Ok(found) => found.ifindex == ifindex,
+            Err(_no_route) => awaits_default(socket, config)?,
+        };
+        if !is_right {
             missing.push(route(via, ifindex));
         }
     }

@@ -14,7 +14,12 @@ use overlay_files::{FileError, if_exists};
 use overlay_model::{ClusterView, NodeId, Role};
 
 use super::lock::{LockFile, RUN_LOCK};
-use crate::{clock::unix_time, owner, plumbing::boot, upkeep::data_directory::DATA_LOCK};
+use crate::{
+    clock::unix_time,
+    owner,
+    plumbing::{boot, legacy},
+    upkeep::data_directory::DATA_LOCK,
+};
 
 /// What to remove.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -100,6 +105,9 @@ pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Unin
     let mut gone = owner::remove_from_kernel(run_dir)?;
     let kept = remove_swarm_data(data_dir, extent)?;
     gone.extend(owner::remove_records(data_dir, run_dir)?);
+    if extent != Extent::Kernel {
+        legacy::Record::of(data_dir).remove()?;
+    }
 
     for flag in boot::FLAGS {
         flag.clear(run_dir)?;

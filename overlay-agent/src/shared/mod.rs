@@ -24,7 +24,9 @@ use overlay_datapath::{
     control::{Table, Tables, XdpStatus},
 };
 use overlay_kernel::netlink::Namespace;
-use overlay_model::{Desired, Encap, NodeId, PeerId, TransitPools, UnderlayRoute, Vni};
+use overlay_model::{
+    Desired, Encap, HostPort, NodeId, PeerId, PortKey, TransitPools, UnderlayRoute, Vni,
+};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
 
@@ -99,6 +101,8 @@ pub(crate) struct Summary {
     pub(crate) lans: Vec<IpNet>,
     /// The pools of transit addresses; empty without outside access.
     pub(crate) transit_pools: TransitPools,
+    /// The published ports.
+    pub(crate) ports: BTreeMap<PortKey, Option<HostPort>>,
     /// The path of published ports' clients, for IPv4 and IPv6.
     pub(crate) port_paths: [overlay_model::PortPath; 2],
     /// Whether the host forwards IPv6 for containers.

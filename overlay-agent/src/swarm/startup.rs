@@ -328,7 +328,8 @@ fn initial_cluster(
     view: Arc<ClusterView>,
 ) -> Result<(Cluster, BTreeMap<Place, Claim>, groups::Own), MemberError> {
     let mut cluster = Cluster::new(local.node, view);
-    let here = Store::open(&context.settings.data_dir)
+    let here = Store::has_legacy_addresses(&context.settings.data_dir)
+        .and_then(|_| Store::open(&context.settings.data_dir))
         .and_then(|store| store.load())
         .map_err(DataPlaneError::from)?;
     cluster.set_present(here.iter().map(|endpoint| endpoint.vni).collect());

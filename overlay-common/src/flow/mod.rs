@@ -95,20 +95,15 @@ pub const SNAT_IPV6: Address = Address::from_v6([
     0xfd, 0x6f, 0x76, 0x65, 0x72, 0x6c, 0, 0x53, 0, 0, 0, 0, 0, 0, 0, 0x55,
 ]);
 
-/// The IPv4 address of every container for the host's forward rules. Like Docker's, it is in 172.16.0.0/12.
+/// The IPv4 address of every container for the forward rules of a host whose transit addresses are not Docker's.
 pub const FIREWALL_ALIAS: Address = Address::from_v4([172, 30, 255, 254]);
 
-/// The address behind the gateway to which the host forwards the clients of all published ports.
+/// The front address of a host that keeps the addresses of 0.4.0. The host forwards the clients of the routing mesh to it.
 pub const FRONT_IPV4: Address = Address::from_v4([250, 111, 0, 0]);
-/// The same for IPv6: `fd6f:7665:726c::`.
+/// That of every host for IPv6: `fd6f:7665:726c::`.
 pub const FRONT_IPV6: Address = Address::from_v6([
     0xfd, 0x6f, 0x76, 0x65, 0x72, 0x6c, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,
 ]);
-
-#[inline(always)]
-pub const fn front(is_v4: bool) -> Address {
-    if is_v4 { FRONT_IPV4 } else { FRONT_IPV6 }
-}
 
 /// The network part of [`FlowKey::scope`] for packets outside all networks.
 pub const SCOPE_HOST: u32 = 0;

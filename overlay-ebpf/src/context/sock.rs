@@ -3,8 +3,8 @@
 use aya_ebpf::{
     bindings::{BPF_F_CURRENT_NETNS, bpf_sock, bpf_sock_addr},
     helpers::{
-        bpf_get_netns_cookie, bpf_get_socket_cookie, bpf_set_retval, bpf_setsockopt,
-        bpf_sk_lookup_udp, bpf_sk_release,
+        bpf_get_netns_cookie, bpf_get_socket_cookie, bpf_set_retval, bpf_sk_lookup_udp,
+        bpf_sk_release,
     },
     programs::{SockAddrContext, SockContext},
 };
@@ -121,22 +121,6 @@ impl Sock {
     #[inline(always)]
     pub(crate) fn mark(&self) -> u32 {
         self.socket().map_or(0, |socket| read(&socket.mark))
-    }
-
-    /// The priority of its packets (`SO_PRIORITY`).
-    #[inline(always)]
-    pub(crate) fn priority(&self) -> u32 {
-        self.socket().map_or(0, |socket| read(&socket.priority))
-    }
-
-    /// Only in `connect`.
-    #[inline(always)]
-    pub(crate) fn set_priority(&mut self, mut priority: u32) {
-        const SOL_SOCKET: i32 = 1;
-        const SO_PRIORITY: i32 = 12;
-        let (context, value) = (self.context.sock_addr.cast(), (&raw mut priority).cast());
-        // SAFETY: the context is valid, and the value has the size that is passed. This option cannot fail.
-        unsafe { bpf_setsockopt(context, SOL_SOCKET, SO_PRIORITY, value, 4) };
     }
 
     #[inline(always)]

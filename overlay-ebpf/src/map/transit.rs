@@ -6,6 +6,7 @@ use aya_ebpf::{
     maps::{HashMap, LpmTrie},
 };
 use overlay_common::{address::Address, endpoint::EndpointKey, route::BlockKey};
+use overlay_ebpf::decision::socket::is_loopback;
 
 use super::prefix::Aligned;
 
@@ -43,6 +44,12 @@ pub(crate) fn is_own(address: &Address) -> bool {
     // SAFETY: as above; only whether there is an entry counts.
     let is_listed = unsafe { OWN_ADDRESS.get(address) }.is_some();
     is_listed || is_in_own_range(address)
+}
+
+/// Whether some client reaches this node's published ports at an address, also one of its own processes.
+#[inline(never)]
+pub(crate) fn is_entry(address: &Address) -> bool {
+    is_own(address) || is_loopback(address)
 }
 
 #[inline(never)]

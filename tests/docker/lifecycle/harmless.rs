@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, thread, time::Duration};
 
 use overlay_tests::debian::docker;
 
-use crate::{A, AGREED, B, CLIENT, NAMES, Scene};
+use crate::{A, AGREED, B, CLIENT, NAMES, SERVICE, Scene};
 
 /// What the host runs before it gets the package. Its ban comes with Docker, and has no rule until then.
 const BUSINESS: &str = r#"
@@ -35,9 +35,6 @@ const NO_TYPO: &str = ": >/etc/overlay/agent.yaml";
 /// Docker waits 30 s for a silent driver.
 const OTHERS_WORK: &str =
     "timeout 25 docker volume ls; timeout 25 docker run --rm --volume data:/data box:1 true";
-
-const SERVICE: &str =
-    "docker service create --detach --no-resolve-image --restart-delay 2s --stop-signal KILL";
 
 /// What each client reaches.
 type Record = BTreeMap<&'static str, String>;

@@ -5,6 +5,7 @@
 #![expect(clippy::print_stdout, reason = "progress is for a terminal")]
 
 mod administrator;
+mod apps;
 mod documents;
 mod harmless;
 mod host;
@@ -12,6 +13,7 @@ mod manual;
 mod names;
 mod recovery;
 mod release;
+mod rules;
 mod secrets;
 mod settings;
 mod worker;
@@ -54,6 +56,15 @@ const CLIENTS: u32 = 4;
 const INTERVAL: Duration = Duration::from_millis(20);
 
 const AGREED: Duration = Duration::from_mins(2);
+
+const SERVICE: &str =
+    "docker service create --detach --no-resolve-image --restart-delay 2s --stop-signal KILL";
+
+/// The names of a network and a service on each driver, and the first digit of its published ports.
+const DRIVERS: [(&str, &str, u16); 2] = [
+    ("dockers", "overlay", 8),
+    ("ours", "overlay-ebpf:latest", 9),
+];
 
 const DEPLOY: &str = "docker stack deploy --detach --resolve-image never --compose-file - app <<END
 services:

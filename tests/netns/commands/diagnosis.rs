@@ -285,7 +285,7 @@ fn explain_follows_a_packet_to_its_end(pair: &Pair) {
     assert_eq!(explain(&pair.a, "one", "one"), arrives("delivery"));
     assert_eq!(explain(&pair.a, &two, "one"), arrives("delivery"));
     assert_eq!(explain(&pair.a, "one", &nobody), stops_at("route"));
-    assert_eq!(explain(&pair.a, "one", "10.1.0.1"), stops_at("route"));
+    assert_eq!(explain(&pair.a, "one", "10.1.0.1"), arrives("host"));
     assert_eq!(explain(&pair.a, "one", "10.1.0.33"), stops_at("route"));
     assert_eq!(explain(&pair.a, &nobody, "one"), stops_at("sender"));
     let text = pair

@@ -1,5 +1,6 @@
 //! External access: traffic between containers and the outside, and between containers and their own host.
 
+mod addresses;
 mod answers;
 mod busy;
 mod forwarding;
@@ -262,6 +263,7 @@ fn containers_in_a_second_subnet_reach_the_outside() {
     let guest = scene.guest("one");
 
     scene.exchange_all(guest.namespace()).expect("answers");
+    answers(Ping::new(guest.namespace(), [10, 1, 0, 1].into())).expect("its gateway");
 }
 
 fn two_tenants_with_one_address_and_port_talk_at_once(scene: &Scene) {

@@ -64,7 +64,7 @@ pub(crate) struct Options {
     full: bool,
 
     /// Also run the repetitions of tests, and give generated tests more cases. Without a suite, add services and all
-    /// kernels (but not upgrade, package, firewalls, arm64, cards or stacks)
+    /// kernels (but not upgrade, package, firewalls, apps, arm64, cards or stacks)
     #[arg(long)]
     all: bool,
 
@@ -122,6 +122,8 @@ enum Which {
     Package,
     /// Real fail2ban, ufw and firewalld on a host with Docker
     Firewalls,
+    /// Real PostgreSQL, nginx, a registry and log drivers between hosts and tasks, on both drivers
+    Apps,
     /// The package for arm64 in virtual machines with Linux 6.1 and 6.12
     Arm64,
     /// A node with emulated network cards and their real drivers, on Linux 6.12
@@ -214,7 +216,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     if settings.extent != Extent::Suites {
         println!("left out: repetitions, services and further kernels (add --all)");
         println!(
-            "left out: the suites upgrade, package, firewalls, arm64, cards and stacks (name one)"
+            "left out: the suites upgrade, package, firewalls, apps, arm64, cards and stacks (name one)"
         );
     }
     Ok(ExitCode::from(u8::from(report.failed() > 0)))
@@ -305,6 +307,7 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
         Some(Which::Services) => vec![Suite::Services],
         Some(Which::Upgrade) => vec![Suite::Upgrade],
         Some(Which::Firewalls) => vec![Suite::Firewalls],
+        Some(Which::Apps) => vec![Suite::Apps],
         Some(Which::Package) => vec![Suite::Package],
         Some(Which::Arm64) => match options.kernel {
             Some(kernel) => vec![Suite::Arm64(kernel)],

@@ -19,6 +19,8 @@ pub(super) const FEATURES: &[&str] = &[
     // The outside, and the host's firewall and IPsec.
     "containers_reach_the_outside_where_nothing",
     "an_internal_network_has_no_external_access",
+    "transit_addresses_follow_dockers_bridges",
+    "hosts_share_their_connections",
     "a_ban_ends_open_connections",
     "a_closed_chain_gets_no_rule",
     "a_saved_ruleset_loads",

@@ -79,6 +79,8 @@ pub(super) enum Suite {
     Package,
     /// The package beside fail2ban, ufw and firewalld.
     Firewalls,
+    /// Real servers on hosts with Docker, and in their tasks.
+    Apps,
     /// The package for arm64, on the kernel of this version in a virtual machine.
     Arm64(&'static str),
     /// Containers and the swarm of the Docker of this release of Debian, on hosts with systemd.
@@ -121,6 +123,7 @@ impl Suite {
             Self::Netns => &["--test=testbed", "--test=netns", "--test=cluster"],
             Self::Services => &["--test=services"],
             Self::Firewalls => &["--test=firewalls"],
+            Self::Apps => &["--test=lifecycle"],
             Self::Upgrade => &["--test=upgrade", "--test=guests"],
             Self::Package => &["--test=package", "--test=lifecycle"],
             Self::Engines(_) => &[
@@ -146,13 +149,14 @@ impl Suite {
             Self::Netns => "binary(=testbed) + binary(=netns) + binary(=cluster)".to_owned(),
             Self::Services => "binary(=services)".to_owned(),
             Self::Firewalls => "binary(=firewalls)".to_owned(),
+            Self::Apps => "binary(=lifecycle) & test(apps::)".to_owned(),
             Self::Upgrade => format!("binary(=upgrade) - test({ENCRYPTED})"),
             // Those have no use for an earlier release.
             Self::Package => {
-                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(worker::) - test(harmless::)".to_owned()
+                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(worker::) - test(harmless::) - test(rules::) - test(apps::)".to_owned()
             }
             Self::Engines(_) => "binary(=containers) + (binary(=stacks) & test(usual::)) \
-                + (binary(=lifecycle) - test(documents::) - test(release::)) + (binary(=package) & test(contents::))"
+                + (binary(=lifecycle) - test(documents::) - test(release::) - test(apps::)) + (binary(=package) & test(contents::))"
                 .to_owned(),
             Self::Stacks(_) => "binary(=stacks) - test(usual::)".to_owned(),
             Self::Arm64(_) | Self::DockerSwarm(..) | Self::Vm(_) | Self::Cards(_) => "none()".to_owned(),
@@ -202,6 +206,16 @@ impl Suite {
                     ("OVERLAY_IMAGE", debian.image()?),
                 ]);
             }
+            Self::Apps => {
+                let debian = RootfsBuilder(tooling.install());
+                let packages =
+                    package::of_programs("named", workspace::root(), &Binaries::find()?, tooling)?;
+                needs.files.extend([
+                    (DOCKER_TREE, debian.hosts_with_apps()?),
+                    ("OVERLAY_IMAGE", debian.image()?),
+                    ("OVERLAY_PACKAGE", packages.deb),
+                ]);
+            }
             Self::Package => needs.files.extend(packaged(from, tooling)?),
             Self::Arm64(kernel) => needs.guests.extend(guests::arm64(kernel, settings)?),
             Self::Engines(release) => {
@@ -234,6 +248,7 @@ impl fmt::Display for Suite {
             Self::Services => f.write_str("services"),
             Self::Firewalls => f.write_str("firewalls"),
             Self::Upgrade => f.write_str("upgrade"),
+            Self::Apps => f.write_str("apps"),
             Self::Package => f.write_str("package"),
             Self::Arm64(kernel) => write!(f, "arm64 with Linux {kernel}"),
             Self::Engines(release) => write!(f, "engines with the Docker of Debian {release}"),

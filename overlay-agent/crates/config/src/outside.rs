@@ -22,6 +22,8 @@ pub struct OutsideSettings {
     pub enabled: bool,
     /// `None`: the agent chooses the pools, and chooses again if the host's routes change.
     pub pools: Option<TransitPools>,
+    /// Whether the host keeps the addresses of 0.4.0; `None`: if it has had them, or its rules name them.
+    pub legacy_addresses: Option<bool>,
 }
 
 pub(super) fn check(typed: &typed::Outside) -> Result<OutsideSettings, ValueError> {
@@ -30,6 +32,7 @@ pub(super) fn check(typed: &typed::Outside) -> Result<OutsideSettings, ValueErro
     Ok(OutsideSettings {
         enabled: typed.enabled.unwrap_or(true),
         pools,
+        legacy_addresses: typed.legacy_addresses,
     })
 }
 
@@ -74,6 +77,7 @@ mod tests {
         let texts = texts.iter().map(|text| (*text).to_owned()).collect();
         let typed = typed::Outside {
             enabled: None,
+            legacy_addresses: None,
             transit_pools: Some(texts),
         };
         check(&typed).map_err(|error| error.problem.to_string())

@@ -73,6 +73,7 @@ pub(super) struct Events {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Outside {
     pub(super) enabled: Option<bool>,
+    pub(super) legacy_addresses: Option<bool>,
     pub(super) transit_pools: Option<Vec<String>>,
 }
 

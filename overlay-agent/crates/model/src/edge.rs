@@ -1,22 +1,43 @@
 //! The host's edge: what its kernel forwards between the outside and the gateway.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::PortKey;
+use crate::{BackendId, PortKey};
 
 /// What the host has to forward.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Forwarded {
-    /// The published ports and ranges, each with the first port that the host's forward rules see.
-    pub ports: BTreeMap<PortKey, u16>,
+    /// The published ports and ranges. Without a value, the programs choose the task.
+    pub ports: BTreeMap<PortKey, Option<HostPort>>,
+    /// The tasks behind the others by their transit addresses, also those that take no new connections.
+    pub tasks: BTreeMap<IpAddr, BackendId>,
+    /// Those of them that have one port for these clients and for those of the routing mesh.
+    pub beside_mesh: BTreeSet<IpAddr>,
     /// Single ports of these ranges that other processes have.
     pub taken: BTreeSet<PortKey>,
     /// Those whose new clients are left to Docker's routing mesh.
     pub yielded: BTreeSet<PortKey>,
     /// Whether a network of this node or a task of these ports has had IPv6.
     pub has_ipv6: bool,
+}
+
+/// A port that leads to tasks of this node alone, so that the host can translate it.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct HostPort {
+    /// The transit addresses among which a hash chooses for a new connection.
+    pub tasks: Vec<IpAddr>,
+    /// Their port; of a range, the first one.
+    pub target: u16,
+    /// Whether only the client's address is hashed.
+    pub is_by_client: bool,
+    /// Who may use it, if not everyone.
+    pub clients: Option<Vec<IpNet>>,
 }
 
 /// Which clients of published ports skip the host's netfilter.

@@ -45,7 +45,7 @@ pub use causes::chain;
 pub use cluster::{Claim, ClusterNetwork, ClusterView, Lease, Observed, Roots};
 pub use desired::{Desired, Exact};
 pub use dns_counts::DnsCounts;
-pub use edge::{DirectPath, Forwarded, PortPath};
+pub use edge::{DirectPath, Forwarded, HostPort, PortPath};
 pub use endpoint::{Attachment, NamespaceId};
 pub use flow_timeouts::FlowTimeouts;
 pub use identity::{ClusterId, IdError, NetworkId, NodeId, RequestId, ServiceId};
@@ -75,7 +75,7 @@ pub use tables::{
 };
 pub use transit::{
     TransitPools, free_transit_pool, last_transit_position, transit_address, transit_conflict,
-    transit_position,
+    transit_position, upper_transit_pool,
 };
 pub use underlay::{HostPolicy, UnderlayRoute, is_link_local};
 

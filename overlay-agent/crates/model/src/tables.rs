@@ -1,6 +1,9 @@
 //! Entries of the data plane's tables, in the agent's types.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -110,6 +113,8 @@ pub struct InterfaceEntry {
     pub transit_ipv4: Option<IpAddr>,
     /// The same, IPv6.
     pub transit_ipv6: Option<IpAddr>,
+    /// The gateway of its IPv4 subnet, unless that is the network's first.
+    pub gateway: Option<Ipv4Addr>,
     /// Whether it may also use addresses that belong to nobody else.
     pub is_unchecked: bool,
     /// Whether its network is encrypted between nodes.
@@ -177,8 +182,8 @@ pub struct NodeEntry {
     pub gateway_near: u32,
     /// Ethernet address of the near end.
     pub gateway_mac: Option<MacAddress>,
-    /// Largest inbound layer-3 packet, bytes.
-    pub gateway_mtu: u32,
+    /// The IPv4 front address; `None` if the host keeps the addresses of 0.4.0.
+    pub front: Option<Ipv4Addr>,
     /// Index of the device that leads to the DNS server's namespace, or 0 without one.
     #[serde(default)]
     pub dns_ifindex: u32,

@@ -9,7 +9,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use crate::subnet::overlap;
 
-/// Ranges for pools, for each address family the best first.
+/// Ranges for pools on hosts without a range of Docker's, for each address family the best first.
 ///
 /// Nobody on the internet or in a private network has an address of 240.0.0.0/4 (RFC 1112), while others use every private
 /// range: the shared address space is Tailscale's and carriers', 198.18.0.0/15 that of proxies that invent addresses, and
@@ -35,6 +35,9 @@ const RANGES: [IpNet; 10] = [
 /// packets.
 const SHARED_RANGES: [IpNet; 2] = [v4(100, 64, 10), v4(198, 18, 15)];
 
+/// The range that rules for containers usually name.
+const DOCKERS_USUAL: IpNet = v4(172, 16, 12);
+
 /// Shorter prefixes lead to the internet, like a default route: VPNs divide that into parts.
 const LEAST_LENGTH: u8 = 8;
 
@@ -45,6 +48,12 @@ pub struct TransitPools {
     pub ipv4: Option<IpNet>,
     /// For IPv6.
     pub ipv6: Option<IpNet>,
+    /// Whether the host keeps the addresses of 0.4.0.
+    pub are_legacy: bool,
+    /// The range of Docker's that has the IPv4 pool.
+    pub docker_range: Option<IpNet>,
+    /// The address at which Docker's containers know their host, unless that keeps the addresses of 0.4.0.
+    pub docker_host: Option<IpAddr>,
 }
 
 impl TransitPools {
@@ -57,7 +66,14 @@ impl TransitPools {
         Self {
             ipv4: first(true),
             ipv6: first(false),
+            ..Self::default()
         }
+    }
+
+    /// Whether forward rules must be shown an alias, because they would not take the IPv4 pool for containers.
+    pub fn need_alias(self) -> bool {
+        let is_foreign = |pool| !DOCKERS_USUAL.contains(&pool);
+        self.are_legacy || self.docker_range.is_none() && self.ipv4.is_some_and(is_foreign)
     }
 
     /// The pools that exist, IPv4 first.
@@ -99,6 +115,13 @@ pub fn free_transit_pool(pool: IpNet, others: &[IpNet]) -> Option<IpNet> {
             && transit_conflict(*range, others).is_none()
     });
     ranges.next()
+}
+
+/// The end of a range of Docker's, which assigns addresses from the beginning. `None` if half of it is too small for the endpoints
+/// of a dense host.
+pub fn upper_transit_pool(range: IpNet) -> Option<IpNet> {
+    let length = (range.prefix_len() + 1).max(17);
+    (length <= 18).then(|| IpNet::new_assert(range.broadcast(), length).trunc())
 }
 
 const fn v4(first: u8, second: u8, length: u8) -> IpNet {
@@ -162,6 +185,20 @@ mod tests {
 
     fn net(text: &str) -> IpNet {
         text.parse().unwrap()
+    }
+
+    #[test]
+    fn a_pool_is_the_end_of_a_large_range() {
+        for (range, pool) in [
+            ("172.18.0.0/16", Some("172.18.128.0/17")),
+            ("10.0.0.0/8", Some("10.255.128.0/17")),
+            ("10.9.0.0/17", Some("10.9.64.0/18")),
+            ("10.9.0.0/18", None),
+            ("10.9.0.1/32", None),
+        ] {
+            let found = upper_transit_pool(range.parse().unwrap());
+            assert_eq!(found.map(|it| it.to_string()).as_deref(), pool);
+        }
     }
 
     #[test]

@@ -138,6 +138,11 @@ fn run(ruleset: &Ruleset, chain: &Chain, packet: &Packet<'_>, depth: u32) -> Ver
     Verdict::Continue
 }
 
+/// Whether a rule may match a packet.
+pub(super) fn may_match(rule: &str, packet: &Packet<'_>) -> bool {
+    read(rule, packet).0 != Match::No
+}
+
 /// Whether a rule matches, and its last words: the verdict.
 fn read(rule: &str, packet: &Packet<'_>) -> (Match, String) {
     let words = words(rule);

@@ -1,12 +1,12 @@
 //! Finds forward chains that stop containers or all their clients, and writes the rules that would let them pass.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
 use overlay_api::types::Check;
 use overlay_datapath::control::Table;
 use overlay_kernel::netlink::Socket;
-use overlay_model::transit_address;
+use overlay_model::{TransitPools, transit_address};
 
 use super::{
     ANY_PORT, FORWARDED, NAME, anywhere, disguised,
@@ -58,7 +58,7 @@ pub(super) fn checks(
             impact,
             rule,
             command,
-        } in blockages(ruleset, pool, underlay, has_ports)
+        } in blockages(ruleset, (pool, pools), underlay, has_ports)
         {
             // These bans are meant for containers.
             let verdict = if rule.chain == DOCKER_USER {
@@ -112,9 +112,13 @@ pub(super) fn first_openings(ruleset: &Ruleset, pools: &[IpNet]) -> Vec<String> 
     own.chains.retain(|chain| {
         chain.table != "firewalld" && (chain.family == "inet" || chain.name != "FORWARD")
     });
+    let legacy = TransitPools {
+        are_legacy: true,
+        ..TransitPools::default()
+    };
     let blockages = pools
         .iter()
-        .flat_map(|pool| blockages(&own, *pool, None, true));
+        .flat_map(|pool| blockages(&own, (*pool, legacy), None, true));
     let of_iptables: Vec<Opening> = Firewall::read().iptables_openings().collect();
     let commands = blockages
         .map(|it| it.command)
@@ -124,7 +128,7 @@ pub(super) fn first_openings(ruleset: &Ruleset, pools: &[IpNet]) -> Vec<String> 
 
 fn blockages(
     ruleset: &Ruleset,
-    pool: IpNet,
+    (pool, pools): (IpNet, TransitPools),
     underlay: Option<&str>,
     has_ports: bool,
 ) -> Vec<Blockage> {
@@ -135,15 +139,17 @@ fn blockages(
         underlay.or(uplink.as_deref()),
     ]
     .map(Option::unwrap_or_default);
-    let mut found = way_out(ruleset, pool, devices[0]);
-    found.extend(way_in(ruleset, pool, devices).filter(|_| has_ports));
+    let container = transit_address(pool, 1).unwrap_or(pool.addr());
+    let front = disguised(pools, front(pools, container.is_ipv4()));
+    let mut found = way_out(ruleset, disguised(pools, container), devices[0]);
+    found.extend(way_in(ruleset, front, devices).filter(|_| has_ports));
     found
 }
 
-fn way_out(ruleset: &Ruleset, pool: IpNet, uplink: &str) -> Vec<Blockage> {
+fn way_out(ruleset: &Ruleset, container: IpAddr, uplink: &str) -> Vec<Blockage> {
     let request = Packet {
-        source: disguised(transit_address(pool, 1).unwrap_or(pool.addr())),
-        destination: anywhere(pool.addr().is_ipv4()),
+        source: container,
+        destination: anywhere(container.is_ipv4()),
         protocol: "tcp",
         port: Some(443),
         is_received: true,
@@ -170,15 +176,15 @@ fn way_out(ruleset: &Ruleset, pool: IpNet, uplink: &str) -> Vec<Blockage> {
 }
 
 /// A list of allowed clients or ports is no finding.
-fn way_in(ruleset: &Ruleset, pool: IpNet, devices: [&str; 2]) -> Option<Blockage> {
+fn way_in(ruleset: &Ruleset, front: IpAddr, devices: [&str; 2]) -> Option<Blockage> {
     let mut found = None;
     for (device, protocol) in devices
         .into_iter()
         .flat_map(|it| [(it, "tcp"), (it, "udp")])
     {
         let client = Packet {
-            source: IpNet::new_assert(pool.addr(), 0).network(),
-            destination: disguised(front(pool.addr().is_ipv4())),
+            source: IpNet::new_assert(front, 0).network(),
+            destination: front,
             protocol,
             port: None,
             is_received: true,

@@ -18,6 +18,8 @@ pub(super) struct Chain {
     pub(super) name: String,
     /// The hook of a base chain, such as `input`.
     pub(super) hook: Option<String>,
+    /// Whether it is a base chain for NAT, at the priority of iptables or behind it.
+    pub(super) is_late_nat: bool,
     /// Whether its policy is drop.
     pub(super) drops: bool,
     /// Its rules, as printed.
@@ -53,8 +55,11 @@ impl Ruleset {
                     });
                     depth = 2;
                 }
-                (2, ["type", _, "hook", hook, ..], Some(chain)) => {
+                (2, ["type", kind, "hook", hook, ..], Some(chain)) => {
                     chain.hook = Some((*hook).to_owned());
+                    chain.is_late_nat = *kind == "nat"
+                        && !line.contains("dstnat -")
+                        && !line.contains("priority -1");
                     chain.drops = line.contains("policy drop");
                 }
                 (2, ["comment", ..], Some(_)) if line.ends_with('"') => {}
@@ -86,6 +91,7 @@ impl Ruleset {
                 table: table.to_owned(),
                 name: name.to_owned(),
                 hook: (command == "-P").then(|| name.to_lowercase()),
+                is_late_nat: table == "nat",
                 drops: rest == "DROP",
                 rules: Vec::new(),
             });

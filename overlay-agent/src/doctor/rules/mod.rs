@@ -4,14 +4,12 @@ mod evaluate;
 mod forward;
 mod lapsed;
 mod listing;
+mod skipped;
 #[cfg(test)]
 mod tests;
 mod unseen;
 
-use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    process::Command,
-};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use evaluate::{Dropped, Packet, dropped};
 use ipnet::IpNet;
@@ -25,10 +23,10 @@ pub(crate) use self::forward::check_opened_chains;
 use super::{ok, some_of, subnets::subnets, warn};
 use crate::{
     plumbing::{
-        DNS_ADDRESSES, GATEWAY_NAME, NFT, RULES_TABLE,
+        DNS_ADDRESSES, GATEWAY_NAME, RULES_TABLE,
         boot::has_data_plane,
         firewall::{DOCKER_USER, Firewall, listings},
-        front,
+        front, host_address, nft_text,
     },
     shared::Shared,
 };
@@ -96,7 +94,10 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
     ));
     checks.extend(unseen_bans(&ruleset, &firewall));
     checks.extend(flowtable(&ruleset));
-    if let Some(pools) = shared.transit_pools() {
+    checks.extend(skipped::at_ports(shared, &ruleset));
+    checks.extend(skipped::at_gateway(shared, &ruleset));
+    // Output rules for Docker's ranges are not meant for containers.
+    if let Some(pools) = shared.transit_pools().filter(|pools| pools.need_alias()) {
         let commands = lapsed_rules(&ruleset, &pools.iter().collect::<Vec<_>>());
         checks.extend(
             (!commands.is_empty())
@@ -137,7 +138,7 @@ fn lapsed_rules(ruleset: &Ruleset, pools: &[IpNet]) -> Vec<String> {
 /// forward chain would stop them.
 pub(crate) fn check_output_rules() -> anyhow::Result<()> {
     let earlier = ["ip", "ip6"]
-        .map(|family| list(&["chain", family, RULES_TABLE, "copies"]).unwrap_or_default());
+        .map(|family| nft_text(&["chain", family, RULES_TABLE, "copies"]).unwrap_or_default());
     let pools: Vec<IpNet> = earlier.concat().split(' ').flat_map(str::parse).collect();
     if pools.is_empty() || !has_data_plane() {
         return Ok(());
@@ -249,7 +250,12 @@ fn for_containers(shared: &Shared) -> String {
 }
 
 /// The rule that drops a new flow from a container's transit address. `device` is `None` if it is for the host itself.
-pub(crate) fn dropping_rule(transit: IpAddr, to: PortKey, device: Option<&str>) -> Option<String> {
+pub(crate) fn dropping_rule(
+    pools: TransitPools,
+    transit: IpAddr,
+    to: PortKey,
+    device: Option<&str>,
+) -> Option<String> {
     let packet = Packet {
         source: transit,
         destination: to.address,
@@ -266,14 +272,20 @@ pub(crate) fn dropping_rule(transit: IpAddr, to: PortKey, device: Option<&str>) 
     dropped_on_way(
         &packet,
         &Packet {
-            source: disguised(transit),
+            source: disguised(pools, transit),
             ..packet
         },
     )
 }
 
 /// The rule that drops a client of a published port. Forward rules see the port `seen`, and `device` leads to the client.
-pub(crate) fn ban(client: IpAddr, to: PortKey, seen: u16, device: &str) -> Option<String> {
+pub(crate) fn ban(
+    pools: TransitPools,
+    client: IpAddr,
+    to: PortKey,
+    seen: u16,
+    device: &str,
+) -> Option<String> {
     let packet = Packet {
         source: client,
         destination: to.address,
@@ -285,7 +297,7 @@ pub(crate) fn ban(client: IpAddr, to: PortKey, seen: u16, device: &str) -> Optio
         is_established: false,
     };
     let forwarded = Packet {
-        destination: disguised(front(client.is_ipv4())),
+        destination: disguised(pools, front(pools, client.is_ipv4())),
         port: Some(seen),
         forwarded_to: Some(GATEWAY_NAME),
         ..packet
@@ -301,28 +313,17 @@ fn dropped_on_way(arrived: &Packet<'_>, forwarded: &Packet<'_>) -> Option<String
 }
 
 /// What forward rules see of an address behind the gateway.
-fn disguised(address: IpAddr) -> IpAddr {
-    if address.is_ipv4() {
+fn disguised(pools: TransitPools, address: IpAddr) -> IpAddr {
+    if address.is_ipv4() && pools.need_alias() {
         FIREWALL_ALIAS.into()
     } else {
         address
     }
 }
 
-/// `None` if nft fails.
-fn list(object: &[&str]) -> Option<String> {
-    let output = Command::new(NFT)
-        .arg("list")
-        .args(object)
-        .env("LC_ALL", "C")
-        .output();
-    let listing = output.ok().filter(|output| output.status.success())?;
-    Some(String::from_utf8_lossy(&listing.stdout).into_owned())
-}
-
 /// The ruleset without the agent's own tables.
 fn foreign_rules() -> Option<Ruleset> {
-    let mut ruleset = Ruleset::read(&list(&["ruleset"])?);
+    let mut ruleset = Ruleset::read(&nft_text(&["ruleset"])?);
     ruleset.chains.retain(|chain| chain.table != RULES_TABLE);
     Some(ruleset)
 }
@@ -339,7 +340,7 @@ fn container_requirements(shared: &Shared, pools: TransitPools) -> Vec<Requireme
             continue;
         };
         let is_ipv4 = container.is_ipv4();
-        let host = DNS_ADDRESSES[usize::from(!is_ipv4)];
+        let host = host_address(pools, is_ipv4);
         let from_container = Packet {
             source: container,
             destination: host,

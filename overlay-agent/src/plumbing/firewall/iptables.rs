@@ -1,7 +1,8 @@
 //! Reads and writes the tables of iptables, in both of its backends.
 
-use std::{fs, io};
+use std::{fs, io, net::IpAddr};
 
+use ipnet::IpNet;
 use serde_json::Value;
 
 use super::{
@@ -12,7 +13,8 @@ use super::{
     },
 };
 use crate::plumbing::{
-    gateway::{NEAR, front},
+    docker_ranges::BRIDGES,
+    gateway::NEAR,
     nft::{self, RulesError},
 };
 
@@ -22,6 +24,8 @@ pub(super) struct Filter {
     program: &'static str,
     pub(super) is_v4: bool,
     chains: Chains,
+    /// Docker's bridges, from Docker 28 on.
+    pub(super) bridges: Vec<String>,
 }
 
 impl Filter {
@@ -59,11 +63,48 @@ impl Filter {
             isolation: rules(ISOLATION[0]),
             own: own.into_iter().flatten().collect(),
         };
+        let bridge = |rule: &String| Some(rule.strip_prefix("-o ")?.split(' ').next()?.to_owned());
         Some(Self {
             program,
             is_v4,
             chains,
+            bridges: rules("DOCKER-BRIDGE")
+                .iter()
+                .flatten()
+                .filter_map(bridge)
+                .collect(),
         })
+    }
+
+    /// Those of `FORWARD` and `DOCKER-USER`.
+    pub(super) fn rules(&self) -> impl Iterator<Item = &String> {
+        self.chains
+            .user
+            .iter()
+            .flatten()
+            .chain(&self.chains.forward)
+    }
+
+    /// Whether Docker's rule for the subnet of a bridge is there.
+    pub(super) fn masquerades(&self, subnet: IpNet) -> bool {
+        let is_dockers = |rule: &String| {
+            BRIDGES.iter().any(|bridge| {
+                rule.starts_with(&format!("-s {subnet} ! -o {bridge} -j "))
+                    && rule.ends_with("MASQUERADE")
+            })
+        };
+        self.is_v4 && self.rules_in("nat", "POSTROUTING").iter().any(is_dockers)
+    }
+
+    fn rules_in(&self, table: &str, chain: &str) -> Vec<String> {
+        let has_table = programs(table).any(|(program, _)| program == self.program);
+        let listing = has_table.then(|| {
+            run(
+                self.program,
+                &format!("--table {table} --list-rules {chain}"),
+            )
+        });
+        rules_of(&listing.and_then(Result::ok).unwrap_or_default(), chain)
     }
 
     /// The rules in `DOCKER-USER` that may stop a packet.
@@ -93,34 +134,31 @@ impl Filter {
         })
     }
 
-    pub(super) fn accept_gateway(&self, has_docker_run: bool) -> io::Result<()> {
+    pub(super) fn accept_gateway(&self, has_docker_run: bool, front: IpAddr) -> io::Result<()> {
         let wanted = self.chains.with_ours(has_docker_run);
         self.restore("filter", &self.chains.changes(&wanted))?;
         if wanted.behind_docker().is_some() {
-            self.set_raw_rule(true)?;
+            self.set_raw_rule(Some(front))?;
         }
         Ok(())
     }
 
     /// Docker 28 drops packets for its containers' own addresses before connection tracking. Our published ports keep their
-    /// clients' addresses, so their replies need an exception. Returns whether anything has changed.
-    fn set_raw_rule(&self, is_wanted: bool) -> io::Result<bool> {
-        let has_table = programs("raw").any(|(program, _)| program == self.program);
-        let mut commands = Vec::new();
-        for (ending, is_wanted) in [("-j ACCEPT", is_wanted), (FORMER_ENDING, false)] {
-            let rule = format!("PREROUTING -s {} -i {NEAR} {ending}", front(self.is_v4));
-            let is_there =
-                has_table && run(self.program, &format!("--table raw --check {rule}")).is_ok();
-            if is_there != is_wanted {
-                commands.push(format!("{} {rule}", if is_wanted { "-I" } else { "-D" }));
-            }
-        }
+    /// clients' addresses, so replies from the front address need an exception. Returns whether anything has changed.
+    fn set_raw_rule(&self, front: Option<IpAddr>) -> io::Result<bool> {
+        let wanted = front.map(|front| format!("-s {} -i {NEAR} -j ACCEPT", IpNet::from(front)));
+        let mut present = self.rules_in("raw", "PREROUTING");
+        present.retain(|rule| is_for_front(rule));
+        let stale = present.iter().filter(|it| Some(*it) != wanted.as_ref());
+        let mut commands: Vec<String> = stale.map(|rule| format!("-D PREROUTING {rule}")).collect();
+        let missing = wanted.filter(|rule| !present.contains(rule));
+        commands.extend(missing.map(|rule| format!("-I PREROUTING {rule}")));
         self.restore("raw", &commands)
     }
 
     pub(super) fn remove_rules(&self) -> io::Result<Option<String>> {
         let changes = self.chains.changes(&self.chains.without_ours());
-        let (had_filter, had_raw) = (self.restore("filter", &changes)?, self.set_raw_rule(false)?);
+        let (had_filter, had_raw) = (self.restore("filter", &changes)?, self.set_raw_rule(None)?);
         if had_raw && self.is_in_nftables() {
             self.remove_empty_raw().map_err(io::Error::other)?;
         }
@@ -154,6 +192,19 @@ impl Filter {
     }
 }
 
+/// Whether a rule in `raw` is ours, for this or an earlier front address. That is the first of a pool, so a multiple of four.
+fn is_for_front(rule: &str) -> bool {
+    let Some((source, ending)) = rule.split_once(&format!(" -i {NEAR} ")) else {
+        return false;
+    };
+    let is_front = |it: IpNet| {
+        it.prefix_len() == it.max_prefix_len()
+            && IpNet::new_assert(it.addr(), it.prefix_len() - 2).network() == it.addr()
+    };
+    ["-j ACCEPT", FORMER_ENDING].contains(&ending)
+        && source.trim_start_matches("-s ").parse().is_ok_and(is_front)
+}
+
 /// The rules of iptables-legacy that concern ours. They change without a notification.
 pub(super) fn legacy_rules() -> Vec<String> {
     let mut rules = Vec::new();
@@ -164,6 +215,9 @@ pub(super) fn legacy_rules() -> Vec<String> {
             .filter(|it| it.contains("FORWARD") || it.contains("DOCKER-"));
         rules.extend(lines.map(str::to_owned));
     }
+    for (program, _) in legacy_programs("nat").filter(|(_, is_v4)| *is_v4) {
+        rules.extend(run(program, "--table nat --list-rules POSTROUTING"));
+    }
     rules
 }
 
@@ -171,6 +225,12 @@ pub(super) fn legacy_rules() -> Vec<String> {
 pub(crate) fn listings(table: &str) -> impl Iterator<Item = (&'static str, String)> {
     let arguments = format!("--table {table} --list-rules");
     programs(table).filter_map(move |(program, _)| Some((program, run(program, &arguments).ok()?)))
+}
+
+/// The same for iptables-legacy alone.
+pub(crate) fn legacy_listings(table: &str) -> impl Iterator<Item = String> {
+    let arguments = format!("--table {table} --list-rules");
+    legacy_programs(table).flat_map(move |(program, _)| run(program, &arguments))
 }
 
 fn programs(table: &str) -> impl Iterator<Item = (&'static str, bool)> {

@@ -13,13 +13,14 @@ use std::{
 
 use nix::net::if_::if_nametoindex;
 use overlay_kernel::netlink::with_host_files;
+use overlay_model::TransitPools;
 
 use self::{iptables::Filter, nftables::ForwardChain};
 pub(crate) use self::{
-    iptables::listings,
+    iptables::{legacy_listings, listings},
     placement::{DOCKER_USER, OWN_CHAIN},
 };
-use super::forwarding;
+use super::{docker_ranges::BRIDGES, forwarding, front, rules::DockerRules};
 
 /// The comment of our rule in firewalld's chain, and of all that 0.4.0 has added to others' chains.
 const COMMENT: &str = "overlay";
@@ -71,9 +72,32 @@ impl Firewall {
         })
     }
 
+    /// Whether a forward rule of iptables names the addresses of 0.4.0.
+    pub(super) fn has_legacy_rules(&self) -> bool {
+        self.filters
+            .iter()
+            .flat_map(Filter::rules)
+            .any(|rule| super::legacy::is_named_in(rule))
+    }
+
+    pub(super) fn of_docker(&self, pools: TransitPools) -> DockerRules {
+        let usual = BRIDGES
+            .into_iter()
+            .filter(|_| self.has_docker_run)
+            .map(str::to_owned);
+        DockerRules {
+            bridges: usual
+                .chain(self.filters.iter().flat_map(|it| it.bridges.clone()))
+                .collect(),
+            masqueraded: (pools.docker_range)
+                .filter(|range| self.filters.iter().any(|it| it.masquerades(*range))),
+        }
+    }
+
     /// False after a failure. `overlay doctor` names a chain that still drops the gateway's packets.
-    pub(super) fn accept_gateway(&self) -> bool {
-        let filters = (self.filters.iter()).map(|it| it.accept_gateway(self.has_docker_run));
+    pub(super) fn accept_gateway(&self, pools: TransitPools) -> bool {
+        let filters = (self.filters.iter())
+            .map(|it| it.accept_gateway(self.has_docker_run, front(pools, it.is_v4)));
         let firewalld = self.chains.iter().filter(|chain| chain.is_firewalld());
         let results = filters.chain(firewalld.map(ForwardChain::open_firewalld));
         let errors: Vec<_> = results.filter_map(Result::err).collect();
@@ -138,9 +162,7 @@ fn removed(results: impl Iterator<Item = io::Result<Option<String>>>) -> Vec<Str
 
 /// Docker's bridges stay until a reboot.
 fn has_docker_run() -> bool {
-    ["docker0", "docker_gwbridge"]
-        .into_iter()
-        .any(|name| if_nametoindex(name).is_ok())
+    BRIDGES.into_iter().any(|name| if_nametoindex(name).is_ok())
 }
 
 /// What [`Firewall::read`] depends on besides nftables.

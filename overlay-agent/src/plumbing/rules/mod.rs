@@ -1,23 +1,27 @@
 //! The nftables tables of our own: `ip overlay` and `ip6 overlay` for traffic between containers and the outside, and
 //! `inet overlay` for the [`guard`]. Our rules in the tables of others are in [`firewall`](super::firewall).
 
+mod alias;
 mod chains;
 mod guard;
 mod masquerade;
 mod ports;
 
 use std::{
-    collections::{BTreeMap, hash_map::DefaultHasher},
+    collections::{BTreeMap, BTreeSet, hash_map::DefaultHasher},
     hash::{Hash as _, Hasher as _},
+    net::{IpAddr, Ipv4Addr},
 };
 
+use ipnet::IpNet;
 use overlay_datapath::control::Action;
 use overlay_model::{Forwarded, TransitPools};
 use serde_json::Value;
 
-use self::chains::{Chain, Table, family};
+use self::chains::{Chain, Table, family, hook};
 use super::{
     forwarding::Forwarding,
+    gateway::NEAR,
     nft::{self, RulesError},
 };
 
@@ -30,6 +34,19 @@ const GUARD: &str = "inet";
 /// Prefix of the comment of each of our rules; a hash of its chain follows.
 const COMMENT: &str = "overlay:";
 
+/// The table that keeps containers from the host's loopback addresses while programs of earlier releases run. Those let such packets
+/// pass, and a downgrade leaves this table as it leaves the gateway's `route_localnet`.
+const LOOPBACK: &str = "table ip overlay_loopback";
+
+/// What our rules depend on among Docker's.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(super) struct DockerRules {
+    /// The bridges for whose containers it may drop packets from other interfaces, before connection tracking.
+    pub(super) bridges: BTreeSet<String>,
+    /// The subnet that has the transit pool, if Docker masquerades it.
+    pub(super) masqueraded: Option<IpNet>,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Rules {
     /// A hash of each family's table as listed last, to detect changes by others.
@@ -38,6 +55,9 @@ pub(super) struct Rules {
     pools: TransitPools,
     vxlan_port: u16,
     pub(super) gossip_port: Option<u16>,
+    /// The node's underlay address.
+    pub(super) this: IpAddr,
+    pub(super) docker: DockerRules,
 }
 
 impl Rules {
@@ -47,6 +67,8 @@ impl Rules {
             pools: TransitPools::default(),
             vxlan_port,
             gossip_port: None,
+            this: Ipv4Addr::UNSPECIFIED.into(),
+            docker: DockerRules::default(),
         }
     }
 
@@ -57,25 +79,40 @@ impl Rules {
         forwarded: &Forwarded,
     ) -> Result<Option<Action>, RulesError> {
         let mut done = None;
-        for pool in pools.iter() {
-            let is_v4 = pool.addr().is_ipv4();
-            let table = Table {
-                pool,
-                vxlan_port: self.vxlan_port,
-                gossip_port: self.gossip_port,
-            };
-            let chains = [table.chains(), ports::chains(is_v4, forwarded)].concat();
-            done = done.or(self.ensure_table(family(is_v4), &chains)?);
+        for table in self.tables(pools) {
+            let chains = [table.chains(), self.changing(&table, forwarded)].concat();
+            done = done.or(self.ensure_table(family(table.is_v4()), &chains)?);
+        }
+        if done.is_some() {
+            close_loopback()?;
         }
         self.pools = pools;
         Ok(done)
     }
 
-    /// Replaces the chains of published ports alone.
+    fn tables(&self, pools: TransitPools) -> Vec<Table> {
+        let table = |pool| Table {
+            pool,
+            pools,
+            this: self.this,
+            vxlan_port: self.vxlan_port,
+            gossip_port: self.gossip_port,
+        };
+        pools.iter().map(table).collect()
+    }
+
+    /// The chains that follow the published ports and Docker's rules.
+    fn changing(&self, table: &Table, forwarded: &Forwarded) -> Vec<Chain> {
+        let mut chains = ports::chains(table, forwarded, &self.docker);
+        chains.push(table.outside(&self.docker));
+        chains
+    }
+
+    /// Replaces those chains alone.
     pub(super) fn publish(&mut self, forwarded: &Forwarded) -> Result<(), RulesError> {
         let mut script = Vec::new();
-        for is_v4 in self.pools.iter().map(|pool| pool.addr().is_ipv4()) {
-            let (family, chains) = (family(is_v4), ports::chains(is_v4, forwarded));
+        for table in self.tables(self.pools) {
+            let (family, chains) = (family(table.is_v4()), self.changing(&table, forwarded));
             script.extend(
                 chains
                     .iter()
@@ -129,7 +166,19 @@ pub(super) fn remove() -> Result<Vec<String>, RulesError> {
             Err(error) => return Err(error),
         }
     }
+    if nft::load(&format!("delete {LOOPBACK}\n")).is_ok() {
+        removed.push(format!("nftables {LOOPBACK}"));
+    }
     Ok(removed)
+}
+
+fn close_loopback() -> Result<(), RulesError> {
+    let hook = hook("nat", "prerouting", -120);
+    let chain =
+        format!("chain containers {{ {hook} ip daddr 127.0.0.0/8 iifname \"{NEAR}\" drop; }}");
+    nft::load(&format!(
+        "{LOOPBACK}\nflush {LOOPBACK}\n{LOOPBACK} {{\n{chain}\n}}\n"
+    ))
 }
 
 fn remove_table(family: &'static str) -> Result<bool, RulesError> {
@@ -226,6 +275,8 @@ mod tests {
     fn chains(pool: &str, vxlan_port: u16) -> Vec<Chain> {
         Table {
             pool: pool.parse().unwrap(),
+            pools: TransitPools::usual(),
+            this: [192, 0, 2, 1].into(),
             vxlan_port,
             gossip_port: None,
         }
@@ -249,7 +300,7 @@ mod tests {
         ] {
             let text = definition(family, &chains(net, 4789));
 
-            assert!(text.contains(&format!(" daddr {dns} drop ")), "{text}");
+            assert!(text.contains(&format!(" daddr {{ {dns}/")), "{text}");
         }
     }
 

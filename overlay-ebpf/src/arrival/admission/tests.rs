@@ -18,7 +18,7 @@ fn interface() -> Interface {
         transit_ipv6: Address::UNSPECIFIED,
         mac: MAC,
         flags: 0,
-        _reserved: [0; 4],
+        gateway_ipv4: [0; 4],
     }
 }
 

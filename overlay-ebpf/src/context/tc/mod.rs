@@ -147,6 +147,11 @@ impl Skb {
         self.get().ingress_ifindex != 0
     }
 
+    #[inline(always)]
+    pub(crate) fn priority(&self) -> u32 {
+        self.get().priority
+    }
+
     /// Payload bytes of each segment of a GSO packet, or 0.
     #[inline(always)]
     pub(crate) fn gso_size(&self) -> u32 {

@@ -7,6 +7,7 @@ mod tests;
 use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
+    flow::FRONT_IPV6,
     node::{self, DNS_IPV4, DNS_IPV6, DNS_PORT, LOOPBACK_DNS_PORT},
     service::{
         Backend, EVERY_IPV4, EVERY_IPV6, PORT_BY_CLIENT, PORT_HOST, PORT_RESTRICTED, Port, PortKey,
@@ -40,8 +41,6 @@ pub trait Tables {
     fn choose(&self, ring: Ring, hash: u32) -> Option<u32>;
     /// The backend with this number.
     fn backend(&self, number: u32) -> Option<&Backend>;
-    /// The transit address of a backend of this node.
-    fn transit(&self, backend: &Backend) -> Option<Address>;
     /// The underlay address of a peer.
     fn peer(&self, id: u32) -> Option<Address>;
     /// This node's data-path address in a family; `::` if it has none.
@@ -56,6 +55,8 @@ pub trait Tables {
 
     /// Whether containers can reach the node's own addresses through the gateway.
     fn has_gateway(&self) -> bool;
+    /// Whether the request may be for a published port at the gateway of one of these networks.
+    fn is_for_gateway(&self, namespace: &Namespace, request: &Request) -> bool;
 }
 
 /// The destination that a process asked for.
@@ -123,7 +124,7 @@ pub fn decide(tables: &impl Tables, namespace: &Namespace, request: &Request) ->
         return Decision::Leave;
     }
     if namespace.flags & NAMESPACE_HOST != 0 {
-        return host(tables, request);
+        return host(tables, namespace, request);
     }
     if is_same(&request.address, &ENGINE_DNS) {
         return dns(tables, request);
@@ -178,7 +179,9 @@ fn container(tables: &impl Tables, namespace: &Namespace, request: &Request) -> 
             return to_backend(tables, vip, request);
         }
     }
-    if is_loopback(&request.address) || !tables.is_own(&request.address) {
+    if is_loopback(&request.address)
+        || !tables.is_own(&request.address) && !tables.is_for_gateway(namespace, request)
+    {
         return Decision::Leave;
     }
     match published(tables, request) {
@@ -204,7 +207,8 @@ fn to_published(
     } else {
         published.everywhere
     };
-    if ring.size == 0 {
+    // A UDP socket may outlast the time without a task.
+    if ring.size == 0 && request.protocol == TCP {
         return Decision::Refuse {
             service: published.service,
         };
@@ -313,73 +317,29 @@ fn to_backend(tables: &impl Tables, vip: &Vip, request: &Request) -> Decision {
     })
 }
 
-/// A process of the host is redirected to the transit address of a task of this node, or to another node, which
-/// publishes the same port.
+/// The host's rules send its own packets to the gateway, but the kernel routes no reply to `::1`. Without a gateway, only other
+/// nodes can serve the host.
 #[inline(always)]
-fn host(tables: &impl Tables, request: &Request) -> Decision {
-    if !is_loopback(&request.address) && !tables.is_own(&request.address) {
-        return Decision::Leave;
-    }
-    let Some(published) = published(tables, request) else {
-        return Decision::Leave;
-    };
-    let is_here_only = published.flags & PORT_HOST != 0;
-    if published.here.size == 0 && (is_here_only || published.everywhere.size == 0) {
-        return Decision::Refuse {
-            service: published.service,
-        };
-    }
-    let hash = port_hash(tables, published, request);
-    // A client that stays with its task does not prefer those of this node.
-    let first = if published.flags & (PORT_BY_CLIENT | PORT_HOST) == PORT_BY_CLIENT {
-        published.everywhere
+fn host(tables: &impl Tables, namespace: &Namespace, request: &Request) -> Decision {
+    let has_gateway = tables.has_gateway();
+    let needs_help = if has_gateway {
+        is_same(&request.address, &LOOPBACK_V6) && tables.is_own(&NODE_DNS_V6)
     } else {
-        published.here
+        is_loopback(&request.address) || tables.is_own(&request.address)
     };
-    if let Some(number) = tables.choose(first, hash)
-        && let Some(backend) = tables.backend(number)
-        && let Some(address) = tables.transit(backend)
-        && request.families.includes(&address)
-    {
-        return Decision::Redirect(Redirect {
-            address,
-            port: published.target_of(request.port),
-            backend: number,
-            walk: Some(Walk::SocketPublished),
-        });
-    }
-    if is_here_only {
+    if !needs_help {
         return Decision::Leave;
     }
-    let elsewhere = tables.choose(published.everywhere, hash);
-    match elsewhere.and_then(|number| tables.backend(number)) {
-        Some(backend) => to_node_of_task(tables, backend, request),
+    match published(tables, request) {
         None => Decision::Leave,
+        Some(_) if has_gateway => Decision::Redirect(Redirect {
+            address: FRONT_IPV6,
+            port: request.port,
+            backend: 0,
+            walk: Some(Walk::SocketPublished),
+        }),
+        Some(published) => to_published(tables, namespace, published, request),
     }
-}
-
-/// Lets a host's UDP socket outlive the task in `redirect`: it connects to an address of the host instead, and its datagrams
-/// are to be balanced like those of a client outside. False if the port does not take such a client.
-#[inline(always)]
-pub fn keep_on_host(tables: &impl Tables, request: &Request, redirect: &mut Redirect) -> bool {
-    if request.protocol != UDP || redirect.backend == 0 {
-        return false;
-    }
-    if published(tables, request).is_none_or(|port| port.flags & PORT_RESTRICTED != 0) {
-        return false;
-    }
-    let mut address = request.address;
-    if is_loopback(&address) {
-        if !is_at_every_address(tables, request) {
-            return false;
-        }
-        address = tables.data_path(address.is_v4());
-        if address.is_unspecified() {
-            return false;
-        }
-    }
-    (redirect.address, redirect.port, redirect.backend) = (address, request.port, 0);
-    true
 }
 
 /// Whether a container may use a published port of its node. Like at another node, its address is that of its own node.

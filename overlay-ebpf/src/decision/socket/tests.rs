@@ -9,7 +9,7 @@ const RED: u32 = 4097;
 const VIP: Address = Address::from_v4([10, 1, 0, 2]);
 const TASK: Address = Address::from_v4([10, 1, 0, 7]);
 const FAR_TASK: Address = Address::from_v4([10, 1, 0, 70]);
-const TRANSIT: Address = Address::from_v4([100, 127, 0, 1]);
+const GATEWAY: Address = Address::from_v4([10, 1, 0, 254]);
 const NODE: Address = Address::from_v4([192, 0, 2, 1]);
 const PEER: Address = Address::from_v4([192, 0, 2, 2]);
 const PORT: [u8; 2] = 80_u16.to_be_bytes();
@@ -61,8 +61,8 @@ impl Tables for World {
         self.backends.get(&number)
     }
 
-    fn transit(&self, backend: &Backend) -> Option<Address> {
-        (backend.peer == 0).then_some(TRANSIT)
+    fn is_for_gateway(&self, _namespace: &Namespace, request: &Request) -> bool {
+        request.address == GATEWAY
     }
 
     fn peer(&self, id: u32) -> Option<Address> {
@@ -74,7 +74,7 @@ impl Tables for World {
     }
 
     fn is_own(&self, address: &Address) -> bool {
-        [NODE, NODE_DNS].contains(address)
+        [NODE, NODE_DNS, NODE_DNS_V6].contains(address)
     }
 
     fn balances_packets(&self) -> bool {
@@ -270,31 +270,19 @@ fn dns_is_redirected_to_the_node_if_there_is_a_gateway() {
 }
 
 #[test]
-fn a_process_of_the_host_reaches_a_task_of_its_own_node_first() {
-    let world = world();
+fn the_host_chooses_no_task_when_it_connects() {
+    let decided = |address| decide(&world(), &host_namespace(), &request(address, PUBLISHED, 1));
 
     for address in [Address::from_v4([127, 0, 0, 1]), NODE] {
-        let decision = decide(&world, &host_namespace(), &request(address, PUBLISHED, 1));
-        assert_eq!(redirected(decision), (TRANSIT, PORT), "{address:?}");
+        assert_eq!(decided(address), Decision::Leave, "{address:?}");
     }
-    let v6 = Request {
-        families: Families::Both,
-        ..request(LOOPBACK_V6, PUBLISHED, 1)
-    };
-    assert_eq!(
-        redirected(decide(&world, &host_namespace(), &v6)),
-        (TRANSIT, PORT)
-    );
-    let v6_only = Request {
-        families: Families::V6,
-        ..v6
-    };
-    assert_eq!(decide(&world, &host_namespace(), &v6_only), Decision::Leave);
+    assert_eq!(redirected(decided(LOOPBACK_V6)), (FRONT_IPV6, PUBLISHED));
 }
 
 #[test]
-fn a_process_of_the_host_reaches_another_node_where_its_own_has_no_task() {
+fn a_host_without_a_gateway_reaches_another_node() {
     let mut world = world();
+    world.is_closed = true;
     publish(&mut world, ring(1, 1), ring(0, 0), 0);
     let local = request(Address::from_v4([127, 0, 0, 1]), PUBLISHED, 0);
 
@@ -346,7 +334,7 @@ fn a_container_reaches_its_own_node_through_the_network_that_it_shares() {
 fn a_container_of_another_network_reaches_the_tasks_node() {
     let world = world();
 
-    let far = decide(&world, &namespace(&[RED]), &request(NODE, PUBLISHED, 1));
+    let far = decide(&world, &namespace(&[RED]), &request(GATEWAY, PUBLISHED, 1));
     let near = decide(&world, &namespace(&[RED]), &request(NODE, PUBLISHED, 0));
 
     let node = Redirect {
@@ -425,7 +413,7 @@ fn a_port_of_a_range_leads_to_its_own_port() {
     };
 
     for (port, target) in [(9000, 80_u16), (9099, 179)] {
-        let decided = decide(&world, &host_namespace(), &asked(port));
+        let decided = decide(&world, &namespace(&[BLUE]), &asked(port));
         let Decision::Redirect(redirect) = decided else {
             panic!("{port}: {decided:?}")
         };
@@ -434,7 +422,7 @@ fn a_port_of_a_range_leads_to_its_own_port() {
     }
     for port in [0, 8999, 9100] {
         assert_eq!(
-            decide(&world, &host_namespace(), &asked(port)),
+            decide(&world, &namespace(&[BLUE]), &asked(port)),
             Decision::Leave
         );
         assert!(!is_reserved(&world, &asked(port)));
@@ -498,11 +486,7 @@ fn a_vip_that_keeps_clients_is_left_to_the_packets_or_chosen_by_the_namespace() 
 
 #[test]
 fn at_a_port_that_keeps_clients_the_sockets_of_a_node_go_to_the_task_of_its_address() {
-    let loopback = Address::from_v4([127, 0, 0, 1]);
-    for (number, of_host, of_container) in [
-        (NEAR, (TRANSIT, PORT), (TASK, PORT)),
-        (FAR, (PEER, PUBLISHED), (FAR_TASK, PORT)),
-    ] {
+    for (number, of_container) in [(NEAR, (TASK, PORT)), (FAR, (FAR_TASK, PORT))] {
         let mut world = world();
         publish(&mut world, ring(0, 2), ring(2, 1), PORT_BY_CLIENT);
         world.ring[..2].fill(NEAR + FAR - number);
@@ -513,8 +497,6 @@ fn at_a_port_that_keeps_clients_the_sockets_of_a_node_go_to_the_task_of_its_addr
                 redirected(decide(&world, &namespace, &request(to, PUBLISHED, hash)))
             };
 
-            assert_eq!(ask(host_namespace(), NODE), of_host);
-            assert_eq!(ask(host_namespace(), loopback), of_host);
             assert_eq!(ask(namespace(&[BLUE]), NODE), of_container);
         }
     }

@@ -121,5 +121,5 @@ pub(in crate::program) fn is_reply_to_client<const AT: usize>(
         let ip = frame.header::<Ipv6>(AT + ETHERNET);
         ip.map(|ip| Address::from_v6(ip.source))
     };
-    source.is_ok_and(|source| map::transit::is_own(&source))
+    source.is_ok_and(|source| map::transit::is_entry(&source))
 }

@@ -5,7 +5,7 @@ use overlay_common::{
     flow::SNAT_IPV4,
     interface::Interface,
     network::{NETWORK_INTERNAL, Network},
-    node::Node,
+    node::{Node, gateway_address},
     reason::Reason,
     walk::Walk,
 };
@@ -14,7 +14,7 @@ use overlay_ebpf::{
     decision::{
         cache::{Hints, OUTSIDE_RECEIVER},
         outbound,
-        socket::is_same,
+        socket::{is_loopback, is_same},
         verdict::Verdict,
     },
     packet::{header::PROTOCOL_TCP, side::Side, transport::Icmp},
@@ -24,7 +24,7 @@ use crate::{
     map::{self, config, state::barrier},
     program::{
         TcFrame,
-        nat::{rewrite, transit},
+        nat::{gateway, rewrite, transit},
         parse::Parsed,
         respond,
     },
@@ -64,7 +64,9 @@ pub(in crate::program) fn send(
     if transit.is_unspecified() {
         return Err(Reason::NoTransitAddress);
     }
-    if outbound::expires_at_next_hop(frame, packet)? && !is_of_this_node(&key.destination) {
+    if outbound::expires_at_next_hop(frame, packet)?
+        && !is_of_this_node(interface, &key.destination)
+    {
         respond::time_exceeded(frame, network, packet)?;
         return Ok(respond::back(frame, Walk::TimeExceeded));
     }
@@ -75,6 +77,7 @@ pub(in crate::program) fn send(
 
     // Point of no return.
     transit::translate(frame, &parsed.transport, Side::Source, own, transit)?;
+    translate_gateway(frame, interface, parsed)?;
     frame.0.store(0, &node.gateway_mac)?;
     barrier();
     Ok(if is_for_dns_namespace(frame, node, packet) {
@@ -82,6 +85,20 @@ pub(in crate::program) fn send(
     } else {
         Verdict::to_host(node.gateway_near, Walk::Outside)
     })
+}
+
+#[inline(always)]
+fn translate_gateway(
+    frame: &mut TcFrame,
+    interface: &Interface,
+    parsed: &Parsed,
+) -> Result<(), Reason> {
+    let (destination, transport) = (&parsed.key.destination, &parsed.transport);
+    if !gateway::is_of(interface, destination) {
+        return Ok(());
+    }
+    let host = gateway_address(transport.is_v4);
+    transit::translate(frame, transport, Side::Destination, destination, &host)
 }
 
 /// Passes a fragment for a virtual IP to the host's kernel, which reassembles its packet. The transit address keeps the
@@ -127,10 +144,14 @@ fn may_leave(frame: &TcFrame, network: &Network, packet: &Packet) -> Result<(), 
     }
     // Clouds have services at link-local IPv4 addresses. IPv6 has them on every link, and never routes them.
     let is_link_local = !packet.is_v4 && outbound::is_link_local(&packet.destination);
-    if is_link_local || is_same(&packet.destination, &SNAT_IPV4) {
+    // The gateway has `route_localnet`.
+    if is_link_local || is_loopback(&packet.destination) || is_same(&packet.destination, &SNAT_IPV4)
+    {
         return Err(Reason::NoRoute);
     }
-    if map::transit::endpoint_of(&packet.destination).is_some() {
+    if map::transit::endpoint_of(&packet.destination).is_some()
+        || gateway::is_of_host(&packet.destination)
+    {
         return Err(Reason::TransitDestination);
     }
     if outbound::looks_like_vxlan(frame, packet, config::port()) {
@@ -141,6 +162,6 @@ fn may_leave(frame: &TcFrame, network: &Network, packet: &Packet) -> Result<(), 
 
 /// Whether the packet is for this node itself, which does not count as a hop.
 #[inline(always)]
-fn is_of_this_node(address: &Address) -> bool {
-    outbound::is_dns(address) || map::transit::is_own(address)
+fn is_of_this_node(interface: &Interface, address: &Address) -> bool {
+    outbound::is_dns(address) || map::transit::is_own(address) || gateway::is_of(interface, address)
 }

@@ -87,7 +87,7 @@ enum Step {
     ToClient(Verdict),
     /// The packet is for a virtual IP, or needs another source port.
     Service(Frontend),
-    /// The destination is in none of the network's subnets.
+    /// The destination is the gateway, or in none of the network's subnets.
     Outside,
     /// The packet is for a next hop on this peer.
     RemoteNextHop(u32),
@@ -271,6 +271,12 @@ fn classify(
     frame.0.unmark();
     pull_headers(frame)?;
     match admission::admit(frame, interface)? {
+        Admitted::Packet(packet)
+            if switch::receiver::<_, 0>(frame)? == switch::GATEWAY
+                && nat::gateway::is_of(interface, &packet.destination) =>
+        {
+            *step = Step::Outside;
+        }
         Admitted::Packet(packet) => return route(frame, sender, &packet, step, hints),
         Admitted::ArpRequest { target } | Admitted::NeighbourSolicitation { target } => {
             *step = Step::Solicitation(target);

@@ -2,6 +2,7 @@
 //! from the clients of published ports. Replies from the DNS server's namespace are treated alike, at TC ingress.
 
 use overlay_common::{
+    address::Address,
     endpoint::Endpoint,
     network::{GATEWAY_MAC, NETWORK_INTERNAL},
     reason::Reason,
@@ -29,8 +30,9 @@ use crate::{
     program::{
         TcFrame,
         forward::oversize,
-        mesh::host,
-        nat::{reassembly, transit},
+        mesh::{forwarded, host},
+        nat::{gateway, reassembly, transit},
+        parse::Parsed,
     },
 };
 
@@ -45,6 +47,8 @@ const HEADERS_V6: u32 = 74;
 pub(crate) struct Slots {
     packet: Slot<Packet>,
     transport: Slot<Transport>,
+    parsed: Slot<Parsed>,
+    source: Slot<Address>,
 }
 
 /// Decides about a packet from the host, or from the DNS server's namespace. Each program has a copy of this function: if
@@ -67,7 +71,8 @@ pub(crate) fn decide<const IS_DNS: bool>(
         _ => return Ok(Verdict::PASS),
     });
     barrier();
-    if !IS_DNS && reassembly::is_returning(frame) {
+    let is_from_client = !IS_DNS && forwarded::is_from_client(frame);
+    if !IS_DNS && !is_from_client && reassembly::is_returning(frame) {
         return send_back(frame, packet, &mut slots.transport);
     }
     // The host announces itself on every device, but nobody listens on this one.
@@ -79,14 +84,23 @@ pub(crate) fn decide<const IS_DNS: bool>(
         return Err(Reason::DnsRestart);
     }
     let Some(container) = map::transit::endpoint_of(&packet.destination) else {
-        if IS_DNS || !map::transit::is_own(&packet.destination) {
+        if IS_DNS || !map::transit::is_entry(&packet.destination) {
             return Err(Reason::UnusedTransitAddress);
         }
         return host::from_client(frame, packet, &mut slots.transport);
     };
     let endpoint = map::endpoint::get(container).ok_or(Reason::UnusedTransitAddress)?;
     let network = map::network::get(container.vni).ok_or(Reason::UnusedTransitAddress)?;
-    if network.flags & NETWORK_INTERNAL != 0 && !outbound::is_dns_reply(frame, packet) {
+    let is_internal = network.flags & NETWORK_INTERNAL != 0;
+    let source = slots.source.set(outbound::source(frame, packet.is_v4)?);
+    barrier();
+    if is_from_client {
+        forwarded::open(frame, container, &mut slots.parsed);
+        if is_internal || forwarded::needs_entries(frame, source, container.vni, &endpoint) {
+            return host::from_client(frame, packet, &mut slots.transport);
+        }
+        frame.0.set_mark(0);
+    } else if is_internal && !outbound::is_dns_reply(frame, packet) {
         return Err(Reason::Internal);
     }
     let (length, gso_size) = (frame.0.length(), frame.0.gso_size());
@@ -104,11 +118,29 @@ pub(crate) fn decide<const IS_DNS: bool>(
     // Point of no return.
     let (from, to) = (&packet.destination, &container.address);
     transit::translate(frame, transport, Side::Destination, from, to)?;
-    let verdict = hand_over(frame, packet, &endpoint)?;
-    if is_oversize {
-        return Ok(oversize::send(frame, verdict.ifindex));
+    if !IS_DNS && gateway::is_of_host(source) {
+        send_from_gateway(frame, transport, source, endpoint.ifindex)?;
     }
-    Ok(verdict)
+    write_ethernet(frame, packet, &endpoint)?;
+    Ok(if is_oversize {
+        oversize::send(frame, endpoint.ifindex)
+    } else if is_from_client {
+        Verdict::redirect(endpoint.ifindex, Walk::Published)
+    } else {
+        Verdict::redirect(endpoint.ifindex, Walk::FromOutside)
+    })
+}
+
+#[inline(never)]
+fn send_from_gateway(
+    frame: &mut TcFrame,
+    transport: &Transport,
+    host: &Address,
+    ifindex: u32,
+) -> Result<(), Reason> {
+    let mut gateway = Address::UNSPECIFIED;
+    gateway::read(ifindex, transport.is_v4, &mut gateway);
+    transit::translate(frame, transport, Side::Source, host, &gateway)
 }
 
 /// Keeps the sender in `CONTACTED`: datagrams may keep coming while the container sends nothing.
@@ -147,7 +179,7 @@ fn send_back(
 }
 
 #[inline(always)]
-fn hand_over(frame: &mut TcFrame, packet: &Packet, endpoint: &Endpoint) -> Result<Verdict, Reason> {
+fn write_ethernet(frame: &mut TcFrame, packet: &Packet, endpoint: &Endpoint) -> Result<(), Reason> {
     let ethernet = scratch::fill(|ethernet: &mut Ethernet| {
         copy(&endpoint.mac, &mut ethernet.destination);
         ethernet.source = GATEWAY_MAC;
@@ -157,6 +189,5 @@ fn hand_over(frame: &mut TcFrame, packet: &Packet, endpoint: &Endpoint) -> Resul
             ETHERTYPE_IPV6
         };
     })?;
-    frame.0.store(0, ethernet)?;
-    Ok(Verdict::redirect(endpoint.ifindex, Walk::FromOutside))
+    frame.0.store(0, ethernet)
 }

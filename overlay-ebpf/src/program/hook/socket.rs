@@ -5,22 +5,26 @@ use aya_ebpf::programs::SockContext;
 use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
-    marks::{CLIENT_PRIORITY, RESERVATION_MARK},
+    marks::RESERVATION_MARK,
     node::{ENGINE_DNS, LOOPBACK_DNS_PORT},
     reason::Reason,
     service::{Backend, Port, PortKey, Ring, Vip},
-    socket::{NAMESPACE_DOCKER, NAMESPACE_HOST, OriginalDestination, OriginalDestinationKey},
+    socket::{
+        NAMESPACE_DOCKER, NAMESPACE_HOST, Namespace, OriginalDestination, OriginalDestinationKey,
+    },
     walk::Walk,
 };
 use overlay_ebpf::decision::socket::{
-    Decision, Families, Redirect, Request, Tables, decide, hash_of, is_loopback, is_reserved,
-    is_same, keep_on_host, to_dns,
+    Decision, Families, Redirect, Request, Tables, decide, hash_of, is_reserved, is_same, to_dns,
 };
 
 use crate::{
     context::{self, ADDRESS_IN_USE, ALLOW, Allowed, CONNECTION_REFUSED, REFUSE, Sock},
     map::{self, config, counter},
-    program::count::traffic::{Outcome, count_outcome},
+    program::{
+        count::traffic::{Outcome, count_outcome},
+        forward::neighbour,
+    },
 };
 
 /// `connect`: one choice for as long as the socket is connected.
@@ -106,15 +110,6 @@ fn redirect(
     let Some(namespace) = map::socket::namespace(cookie) else {
         return ALLOW;
     };
-    // From an earlier `connect`. In other namespaces, it is another agent's.
-    if sock.priority() == CLIENT_PRIORITY {
-        if walk == Walk::SocketConnected {
-            sock.set_priority(0);
-        } else if !is_loopback(&sock.address()) {
-            // An IPv6 socket that is connected to an IPv4 address names it in every datagram.
-            return ALLOW;
-        }
-    }
     let request = Request {
         address: sock.address(),
         port: sock.port(),
@@ -144,16 +139,7 @@ fn redirect(
             }
             to_dns(is_agent_inside)
         }
-        Decision::Redirect(mut redirect) => {
-            if walk == Walk::SocketConnected
-                && namespace.flags & NAMESPACE_HOST != 0
-                && keep_on_host(&Maps, &request, &mut redirect)
-            {
-                // The agent's rules give such packets to `from_underlay`.
-                sock.set_priority(CLIENT_PRIORITY);
-            }
-            redirect
-        }
+        Decision::Redirect(redirect) => redirect,
     };
     if store_original(sock, &request, &redirect) {
         counter::count_socket(redirect.walk.unwrap_or(walk));
@@ -222,21 +208,6 @@ impl Tables for Maps {
     }
 
     #[inline(always)]
-    fn transit(&self, backend: &Backend) -> Option<Address> {
-        if backend.peer != 0 {
-            return None;
-        }
-        let endpoint = map::endpoint::get(&EndpointKey::new(backend.vni, backend.address))?;
-        let interface = map::interface::get(endpoint.ifindex)?;
-        let transit = if backend.address.is_v4() {
-            interface.transit_ipv4
-        } else {
-            interface.transit_ipv6
-        };
-        (!transit.is_unspecified()).then_some(transit)
-    }
-
-    #[inline(always)]
     fn peer(&self, id: u32) -> Option<Address> {
         map::peer::get(id).map(|peer| peer.remote)
     }
@@ -268,5 +239,12 @@ impl Tables for Maps {
     #[inline(always)]
     fn has_gateway(&self) -> bool {
         map::node::get().is_some_and(|node| node.gateway_far != 0)
+    }
+
+    #[inline(never)]
+    fn is_for_gateway(&self, namespace: &Namespace, request: &Request) -> bool {
+        map::service::may_be_published(request.port)
+            && (namespace.vnis.iter())
+                .any(|vni| *vni != 0 && neighbour::is_gateway(*vni, &request.address))
     }
 }

@@ -5,6 +5,7 @@ use overlay_common::{
     flow::{FLOW_FORWARD, SCOPE_HOST},
     marks::CLIENT_PRIORITY,
     reason::Reason,
+    service::Port,
 };
 use overlay_ebpf::{
     decision::{cache::Hints, outbound, socket::is_same},
@@ -46,6 +47,10 @@ pub(super) fn classify(
         return Ok(Next::NotOurs);
     }
     let key = &parsed.key;
+    if origin.is_through_host && published.load_forwarded(key) {
+        host::cache_if_busy(hints);
+        return Ok(Next::Serve);
+    }
     let port = port::of_packet(key);
     let is_reassembled = reassembly::take_mark(frame);
     let Some(port) = port else {
@@ -69,9 +74,30 @@ pub(super) fn classify(
         // The agent's rules have set the bit, or the client cannot make smaller packets.
         parsed.ip.dont_fragment = false;
     }
-    port::check_client(port, &parsed.key)?;
-    published.load(port, &parsed.key, true);
+    admit(origin, port, parsed, published)?;
     Ok(Next::Serve)
+}
+
+/// The host's own processes reach its own tasks even if the port is not open to it.
+#[inline(never)]
+fn admit(
+    origin: &Origin,
+    port: &Port,
+    parsed: &mut Parsed,
+    published: &mut Published,
+) -> Result<(), Reason> {
+    published.load(port, &parsed.key, true);
+    let allowed = port::check_client(port, &parsed.key);
+    if !host::is_own_client(origin, &parsed.key.source) {
+        return allowed;
+    }
+    // Their datagrams are made for the loopback device.
+    parsed.ip.dont_fragment &= parsed.ip.protocol != PROTOCOL_UDP;
+    if allowed.is_ok() || port.here.size == 0 {
+        return allowed;
+    }
+    published.frontend.ring = port.here;
+    Ok(())
 }
 
 /// Whether a bridge has reassembled the client's fragments (`br_netfilter`), or the card has merged its segments (LRO).

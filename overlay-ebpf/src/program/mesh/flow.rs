@@ -58,7 +58,7 @@ pub(in crate::program) fn open_remote(key: &FlowKey, flow: &Flow) -> Result<(), 
 }
 
 /// Lets the replies of a new connection pass this node in spite of direct server return, if the host's conntrack must see
-/// them, or if the task's node may not reach the client: the client is on a link of this node that does not lead to that node.
+/// them, or if the task's node may not reach the client: the client is a container of this node, or on a link that does not lead to that node.
 /// `route` finds the device and the next hop between two addresses.
 #[inline(never)]
 pub(in crate::program) fn choose_return_path(
@@ -67,6 +67,7 @@ pub(in crate::program) fn choose_return_path(
     route: impl FnOnce(&Address, &Address) -> Result<(u32, Address), Reason>,
 ) {
     let needs_entry_node = flow.flags & FLOW_THROUGH_HOST != 0
+        || map::transit::endpoint_of(&key.source).is_some()
         || route(&key.destination, &key.source).is_ok_and(|(ifindex, next_hop)| {
             next_hop == key.source
                 && map::peer::get(flow.peer()).is_some_and(|peer| peer.ifindex != ifindex)

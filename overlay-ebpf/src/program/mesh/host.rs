@@ -8,10 +8,10 @@ use core::num::NonZeroU16;
 
 use overlay_common::{
     address::Address,
-    flow::{FLOW_OUTSIDE, FLOW_REVERSE, FLOW_THROUGH_HOST, SCOPE_HOST, front},
+    flow::{FLOW_OUTSIDE, FLOW_REVERSE, FLOW_THROUGH_HOST, SCOPE_HOST},
     interface::Interface,
     network::GATEWAY_MAC,
-    node::{DIRECT_ALL, DIRECT_FOR_DSR, DIRECT_NONE},
+    node::{DIRECT_ALL, DIRECT_FOR_DSR, DIRECT_NONE, mesh_source},
     reason::Reason,
     service::{PORT_DIRECT_RETURN, Port},
     walk::Walk,
@@ -36,6 +36,7 @@ use crate::{
     map::{
         self,
         flow::{FlowEntry, lookup},
+        node::front,
         state::{Slot, barrier},
     },
     program::{
@@ -97,6 +98,30 @@ pub(in crate::program) fn has_forwarded(frame: &TcFrame) -> bool {
         && map::node::get().is_some_and(|node| node.gateway_far == frame.0.ifindex())
 }
 
+/// Whether a client is a process of the entry node.
+#[inline(never)]
+pub(super) fn is_own_client(origin: &Origin, client: &Address) -> bool {
+    let node = if origin.is_through_host {
+        data_path()
+    } else if let Some(peer) = map::peer::get(origin.peer) {
+        peer.remote
+    } else {
+        return false;
+    };
+    is_same(client, &mesh_source(&node, client.is_v4()))
+}
+
+/// This node's address in the underlay.
+#[inline(always)]
+pub(super) fn data_path() -> Address {
+    let ipv4 = map::config::local_ipv4();
+    if ipv4.is_unspecified() {
+        map::config::local_ipv6()
+    } else {
+        ipv4
+    }
+}
+
 /// Hands a client's packet from the gateway's near end to its far end.
 #[inline(always)]
 pub(in crate::program) fn from_client(
@@ -134,8 +159,10 @@ pub(super) fn to_client(
     source: &Address,
     walk: Walk,
 ) -> Result<Verdict, Reason> {
-    let front = front(transport.is_v4);
-    transit::translate(frame, transport, Side::Source, source, &front)?;
+    if map::transit::endpoint_of(source).is_none() {
+        let front = front(transport.is_v4);
+        transit::translate(frame, transport, Side::Source, source, &front)?;
+    }
     frame.0.set_mark(0);
     enter_gateway(frame, walk)
 }

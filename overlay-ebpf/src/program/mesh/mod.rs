@@ -12,10 +12,11 @@
 //! | task's node | [`reply`] | reverses the DNAT for replies, and sends them to the entry node |
 //! | entry node | [`peer`] | sends the replies of tracked connections to the client |
 //!
-//! If the entry node has the task, it does the jobs of both nodes.
+//! If the entry node has the task, it does the jobs of both nodes. The host itself translates the ports in [`forwarded`].
 
 mod client;
 pub(super) mod flow;
+pub(super) mod forwarded;
 pub(super) mod host;
 mod peer;
 pub(super) mod port;

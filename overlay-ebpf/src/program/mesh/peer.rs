@@ -73,7 +73,7 @@ fn lookup_client(
     reply_key: &FlowKey,
     translation: &mut Translation,
 ) -> Option<FlowEntry> {
-    if !map::transit::is_own(&reply_key.source) {
+    if !map::transit::is_entry(&reply_key.source) {
         return None;
     }
     translation.reverse_key = FlowKey {

@@ -1,20 +1,25 @@
 //! Finds the published port that a packet is addressed to, and checks whether its client may use the port.
 
 use overlay_common::{
+    address::Address,
     flow::FlowKey,
     reason::Reason,
-    service::{
-        PORT_BY_CLIENT, PORT_DIRECT_RETURN, PORT_HOST, PORT_RESTRICTED, Port, PortKey, wildcard_for,
-    },
+    service::{PORT_BY_CLIENT, PORT_HOST, PORT_RESTRICTED, Port, PortKey, wildcard_for},
 };
+use overlay_ebpf::packet::copy::copy;
 use zerocopy::FromZeros;
 
-use crate::{map, program::nat::Frontend};
+use crate::{
+    map,
+    program::nat::{Frontend, gateway},
+};
 
 /// A published port, as it applies to one packet.
 #[derive(FromZeros)]
 pub(in crate::program) struct Published {
     pub(in crate::program) frontend: Frontend,
+    /// The task that the host has chosen, or `::`.
+    pub(super) task: Address,
     /// `PORT_` flags.
     pub(in crate::program) flags: u16,
     /// Whether another node has sent the packet here, although this node has no task for new connections. The entry node may
@@ -30,16 +35,23 @@ impl Published {
         (frontend.service, frontend.vni) = (port.service, port.vni);
         frontend.port = port.target_of(key.destination_port);
         frontend.is_by_client = port.flags & PORT_BY_CLIENT != 0;
-        // With direct server return, another node could not reply to a container of this node.
-        let may_be_remote = is_entry_node
-            && port.flags & PORT_HOST == 0
-            && (port.flags & PORT_DIRECT_RETURN == 0
-                || map::transit::endpoint_of(&key.source).is_none());
+        let may_be_remote = is_entry_node && port.flags & PORT_HOST == 0;
         frontend.ring = if may_be_remote || self.is_drained {
             port.everywhere
         } else {
             port.here
         };
+    }
+
+    /// For a packet whose task [the host has chosen](super::forwarded). False for all others.
+    #[inline(never)]
+    pub(super) fn load_forwarded(&mut self, key: &FlowKey) -> bool {
+        let Some(task) = map::transit::endpoint_of(&key.destination) else {
+            return false;
+        };
+        copy(&task.address, &mut self.task);
+        (self.frontend.vni, self.frontend.port) = (task.vni, key.destination_port);
+        true
     }
 
     #[inline(always)]
@@ -87,7 +99,11 @@ pub(in crate::program) fn check_client(port: &Port, key: &FlowKey) -> Result<(),
 fn is_allowed(port: &Port, key: &FlowKey) -> bool {
     let (address, mut client) = (key.destination, key.source);
     if map::transit::endpoint_of(&client).is_some() {
-        client = address;
+        client = if gateway::is_of_host(&address) {
+            super::host::data_path()
+        } else {
+            address
+        };
     }
     let mut port = port.key(wildcard_for(&address), key.protocol(), key.destination_port);
     if map::service::is_client(&port, client) {

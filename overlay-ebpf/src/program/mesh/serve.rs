@@ -6,16 +6,20 @@ use overlay_common::{
         FLOW_ENCRYPTED, FLOW_REASSIGNED, FLOW_THROUGH_ENTRY_NODE, FLOW_THROUGH_HOST, Flow, FlowKey,
         SNAT_IPV4, SNAT_IPV6,
     },
+    node::dns_address,
     reason::Reason,
     service::{PORT_DIRECT_RETURN, PORT_ENCRYPTED},
     walk::Walk,
 };
 use overlay_ebpf::{
     decision::{mesh, protection::Protection, socket::is_same},
-    packet::header::{Ethernet, PROTOCOL_TCP},
+    packet::{
+        copy::copy,
+        header::{Ethernet, PROTOCOL_TCP},
+    },
 };
 
-use super::{Next, flow, host, port::Published};
+use super::{Next, flow, forwarded, host, port::Published};
 use crate::{
     map::{self, flow::FlowEntry, state::Slot},
     program::{
@@ -23,7 +27,7 @@ use crate::{
         conntrack::{self, Direction},
         count::traffic::{Outcome, count_outcome},
         forward::encapsulate,
-        nat::{self, Translation, fragments, ports},
+        nat::{self, Translation, fragments, gateway, ports},
         origin::Origin,
         parse::Parsed,
     },
@@ -116,7 +120,11 @@ fn select(
     published: &Published,
     flow: &mut Flow,
 ) -> Result<(), Reason> {
-    nat::select_backend(&published.frontend, key, flow)?;
+    if published.task.is_unspecified() {
+        nat::select_backend(&published.frontend, key, flow)?;
+    } else {
+        copy(&published.task, &mut flow.server_address);
+    }
     flow.flags = (u8::from(published.has(PORT_ENCRYPTED)) * FLOW_ENCRYPTED)
         | (u8::from(origin.is_through_host) * FLOW_THROUGH_HOST);
     if origin.peer == 0 {
@@ -156,26 +164,40 @@ fn open_local(
     flow: &mut Flow,
     translation: &mut Translation,
 ) -> Result<(), Reason> {
-    choose_client_address(key, flow)?;
+    choose_client_address(origin, key, flow)?;
     translation.load(flow, key);
+    if !published.task.is_unspecified() {
+        forwarded::take_over(&translation.reverse_key);
+    }
     if !ports::allocate(key, flow, &mut translation.reverse_key) {
         return Err(Reason::NoBackend);
     }
     let reply_peer = reply_peer(origin, key, published, flow);
     nat::insert(key, &translation.reverse_key, flow, reply_peer)?;
-    // Otherwise the entry node has counted the connection.
-    if origin.peer == 0 {
+    // Otherwise the entry node, or `forwarded`, has counted the connection.
+    if origin.peer == 0 && published.task.is_unspecified() {
         count_outcome(flow.service, flow.backend, Outcome::Opened);
     }
     Ok(())
 }
 
-/// A client needs SNAT if its address is in a subnet of the task's network: the task would look for the client there. Fails if
-/// the task is gone.
+/// A client needs SNAT if its address is in a subnet of the task's network: the task would look for the client there. The processes
+/// of the entry node appear as the task's gateway. Fails if the task is gone.
 #[inline(never)]
-fn choose_client_address(key: &FlowKey, flow: &mut Flow) -> Result<(), Reason> {
-    if !map::endpoint::exists(&EndpointKey::new(flow.vni, flow.server_address)) {
-        return Err(Reason::DeadBackend);
+fn choose_client_address(origin: &Origin, key: &FlowKey, flow: &mut Flow) -> Result<(), Reason> {
+    let task = map::endpoint::get(&EndpointKey::new(flow.vni, flow.server_address));
+    let ifindex = task.ok_or(Reason::DeadBackend)?.ifindex;
+    if host::is_own_client(origin, &key.source)
+        || origin.is_through_host && gateway::is_of_host(&key.source)
+    {
+        if !map::node::keeps_addresses() {
+            gateway::read(ifindex, key.source.is_v4(), &mut flow.client_address);
+            return Ok(());
+        }
+        if origin.peer == 0 {
+            flow.client_address = dns_address(key.source.is_v4());
+            return Ok(());
+        }
     }
     if map::route::get(&EndpointKey::new(flow.vni, key.source)).is_some() {
         flow.client_address = if key.source.is_v4() {

@@ -5,6 +5,7 @@
 //! if the task could not reply to its own address or port.
 
 pub(super) mod fragments;
+pub(super) mod gateway;
 pub(super) mod ports;
 pub(super) mod reassembly;
 pub(super) mod rewrite;

@@ -3,6 +3,7 @@
 use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
+    node::dns_address,
     policy::{
         self, ALL_PORTS, HOST, ICMP, Identity, Judgement, KIND_IPV4, KIND_IPV6, KIND_NAME,
         LogEntry, LogKey, POLICY_AUDIT, POLICY_PENDING, PRIVATE, Policy, PortsKey, RuleKey,
@@ -13,7 +14,10 @@ use overlay_ebpf::packet::{copy::copy, transport::FragmentKind};
 use zerocopy::FromZeros;
 
 use super::Check;
-use crate::map::{self, policy::TrieKey, state::barrier};
+use crate::{
+    map::{self, policy::TrieKey, state::barrier},
+    program::nat::gateway,
+};
 
 /// The keys and results of the lookups for one connection.
 #[derive(FromZeros)]
@@ -50,13 +54,25 @@ pub(super) fn identify(check: &Check, query: &mut Query) {
         return copy(identity, &mut query.identity);
     }
     if map::route::get(&query.peer).is_some() {
-        query.is_nameless = true;
-        return;
+        return identify_inside(check, query);
     }
     classify(check, query);
     barrier();
     if map::transit::is_own(&check.key.destination) {
         query.identity.name = HOST;
+    }
+}
+
+/// The gateway is the host, so a rule for the network's subnet must not match it.
+#[inline(never)]
+fn identify_inside(check: &Check, query: &mut Query) {
+    let interface = map::interface::get(check.ifindex);
+    if interface.is_some_and(|interface| gateway::is_of(interface, &check.key.destination)) {
+        query.identity.name = HOST;
+        query.peer.address = dns_address(check.transport.is_v4);
+        query.identity.container = policy::class_of(&query.peer.address);
+    } else {
+        query.is_nameless = true;
     }
 }
 
@@ -98,7 +114,7 @@ pub(super) fn judge(check: &Check, query: &mut Query) -> Judgement {
 fn allows(list: u64, check: &Check, query: &mut Query) -> bool {
     let rule = &mut query.rule.key;
     rule.list = list.to_ne_bytes();
-    rule.peer = check.key.destination.bytes();
+    rule.peer = query.peer.address.bytes();
     rule.kind = if check.transport.is_v4 {
         KIND_IPV4
     } else {

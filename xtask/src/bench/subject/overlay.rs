@@ -23,7 +23,7 @@ impl Resources {
     }
 }
 
-/// A host with an agent and a container, and a plain host outside.
+/// A host with Docker's rules, an agent and a container, and a plain host outside.
 pub(super) fn edge(
     session: &Session,
     label: &str,
@@ -34,6 +34,7 @@ pub(super) fn edge(
     let label = format!("{label}-edge");
     let underlay = Underlay::build(session, &label, &["a", "x"], wiring)?;
     let a = &underlay.machines()[0];
+    bridge::set_up_docker(&a.namespace)?;
     let nodes = vec![Node::on(a).blocks("blue", &["10.1.0.0/26"])];
     let networks = vec![Network::new("blue", 4096, &["10.1.0.0/24"])];
     let host = Host::start(

@@ -44,8 +44,12 @@ pub use load::{DatapathConfig, program_name};
 pub use maps::map_name;
 pub use overlay_common::{
     abi::VERSION as ABI_VERSION,
-    flow::{FIREWALL_ALIAS, SNAT_IPV4, SNAT_IPV6, front, quota::QuotaHolder as FlowOwner},
+    flow::{
+        FIREWALL_ALIAS, FRONT_IPV4, FRONT_IPV6, SNAT_IPV4, SNAT_IPV6,
+        quota::QuotaHolder as FlowOwner,
+    },
     marks,
+    node::{gateway_address, mesh_source},
     policy::Judgement,
     reason::Reason,
 };

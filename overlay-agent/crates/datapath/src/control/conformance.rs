@@ -65,6 +65,7 @@ pub(super) fn rows() -> Vec<Row> {
         address: ip(address),
     };
     let interface = |last| InterfaceEntry {
+        gateway: None,
         vni: vni(1),
         ipv4: Some(ip("10.1.0.5")),
         ipv6: None,
@@ -86,7 +87,7 @@ pub(super) fn rows() -> Vec<Row> {
             overlay_model::DirectPath::Open,
         ],
         gateway_mac: Some(mac(7)),
-        gateway_mtu: 1450,
+        front: Some([172, 18, 128, 0].into()),
         dns_ifindex: 13,
         ingress: None,
     };

@@ -114,9 +114,11 @@ impl FirewallWatcher {
             libc::NFT_MSG_DELTABLE | libc::NFT_MSG_DELCHAIN => true,
             kind if table == self.table => kind == libc::NFT_MSG_DELRULE,
             libc::NFT_MSG_NEWCHAIN => true,
-            libc::NFT_MSG_NEWRULE | libc::NFT_MSG_DELRULE => {
+            kind @ (libc::NFT_MSG_NEWRULE | libc::NFT_MSG_DELRULE) => {
                 let chain = text(value(NFTA_RULE_CHAIN)).to_lowercase();
-                chain.contains("forward") || table == "filter" && chain.starts_with("docker-")
+                chain.contains("forward")
+                    || table == "filter" && chain.starts_with("docker-")
+                    || table == "nat" && chain == "postrouting" && kind == libc::NFT_MSG_DELRULE
             }
             _ => false,
         }

@@ -20,6 +20,7 @@ fn pools() -> TransitPools {
     TransitPools {
         ipv4: Some("100.127.0.0/16".parse().unwrap()),
         ipv6: Some("fd6f:7665:726c::/64".parse().unwrap()),
+        ..TransitPools::default()
     }
 }
 

@@ -22,7 +22,7 @@ impl Codec for InterfaceEntry {
                 | flag(self.is_unchecked, INTERFACE_UNCHECKED)
                 | flag(self.has_policy, INTERFACE_POLICY)
                 | flag(self.has_shortcut, INTERFACE_SHORTCUT),
-            _reserved: [0; 4],
+            gateway_ipv4: self.gateway.map_or([0; 4], |gateway| gateway.octets()),
         }
     }
 
@@ -34,6 +34,7 @@ impl Codec for InterfaceEntry {
             mac: MacAddress(value.mac),
             transit_ipv4: Codec::decode(value.transit_ipv4)?,
             transit_ipv6: Codec::decode(value.transit_ipv6)?,
+            gateway: (value.gateway_ipv4 != [0; 4]).then(|| value.gateway_ipv4.into()),
             is_encrypted: value.flags & INTERFACE_ENCRYPTED != 0,
             is_unchecked: value.flags & INTERFACE_UNCHECKED != 0,
             has_policy: value.flags & INTERFACE_POLICY != 0,

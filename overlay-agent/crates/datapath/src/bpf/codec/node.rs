@@ -11,7 +11,7 @@ impl Codec for NodeEntry {
     fn encode(self) -> Node {
         Node {
             gateway_far: self.gateway_far,
-            gateway_mtu: self.gateway_mtu,
+            front_ipv4: self.front.map_or([0; 4], |front| front.octets()),
             ingress_vni: self.ingress.map_or(0, u32::from),
             gateway_mac: self.gateway_mac.encode(),
             has_bans: self.has_bans.map(u8::from),
@@ -23,7 +23,7 @@ impl Codec for NodeEntry {
                 DirectPath::None => DIRECT_NONE,
             }),
             xdp_redirect: self.may_redirect.into(),
-            _reserved: 0,
+            has_front: self.front.is_some().into(),
             gateway_near: self.gateway_near,
         }
     }
@@ -32,7 +32,7 @@ impl Codec for NodeEntry {
         Some(Self {
             gateway_far: value.gateway_far,
             gateway_near: value.gateway_near,
-            gateway_mtu: value.gateway_mtu,
+            front: (value.has_front != 0).then(|| value.front_ipv4.into()),
             has_bans: value.has_bans.map(|has| has != 0),
             direct: value.direct.map(|direct| match direct {
                 DIRECT_ALL => DirectPath::All,

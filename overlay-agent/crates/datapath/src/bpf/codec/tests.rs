@@ -114,6 +114,7 @@ proptest! {
         has_shortcut: bool,
     ) {
         survives(InterfaceEntry {
+            gateway: Some([10, 2, 0, 1].into()),
             vni,
             ipv4,
             ipv6,
@@ -153,7 +154,7 @@ proptest! {
 
     #[test]
     fn nodes_survive(
-        (gateway_far, gateway_near, gateway_mtu) in any::<(u32, u32, u32)>(),
+        (gateway_far, gateway_near, front) in any::<(u32, u32, Option<std::net::Ipv4Addr>)>(),
         gateway_mac in prop::option::of(mac()),
         ingress in prop::option::of(vni()),
     ) {
@@ -164,7 +165,7 @@ proptest! {
             gateway_far,
             gateway_near,
             gateway_mac,
-            gateway_mtu,
+            front,
             ingress,
         })?;
     }

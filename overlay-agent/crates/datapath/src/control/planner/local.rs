@@ -27,6 +27,7 @@ pub fn interface_row(attachment: &Attachment, pools: TransitPools) -> Row {
         transit_ipv6: ipv6.and_then(transit),
         is_unchecked: attachment.is_unchecked,
         is_encrypted: attachment.encrypted,
+        gateway: None,
         has_policy: false,
         has_shortcut: false,
     };

@@ -4,6 +4,7 @@
 mod cluster;
 #[cfg(test)]
 mod cluster_tests;
+mod edge;
 mod former_vips;
 mod listeners;
 mod local;
@@ -23,6 +24,7 @@ pub mod testing;
 mod tests;
 
 pub use cluster::{Cluster, Plan};
+pub use edge::{forwarded, front, further_gateway};
 pub use listeners::{Listeners, RemoteListeners};
 pub use local::{
     endpoint_rows, interface_row, local_tables, port_keys, published_rows, station_row,

@@ -54,6 +54,7 @@ impl ProbeEndpoint {
             transit_ipv6: None,
             is_unchecked: false,
             is_encrypted: self.is_encrypted,
+            gateway: None,
             has_policy: false,
             has_shortcut: false,
         };

@@ -86,7 +86,10 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             gateway_far: gateway.far,
             gateway_near: gateway.near,
             gateway_mac: Some(gateway.mac),
-            gateway_mtu: self.gateway_mtu.unwrap_or_default(),
+            front: match planner::front(self.pools, true) {
+                IpAddr::V4(front) if !self.pools.are_legacy => Some(front),
+                IpAddr::V4(_) | IpAddr::V6(_) => None,
+            },
             has_bans: gateway.has_bans,
             direct: self.direct,
             dns_ifindex: gateway.dns.unwrap_or_default(),
@@ -119,7 +122,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     pub fn is_own_address(&self, address: IpAddr) -> bool {
-        self.own_addresses.contains_key(&address)
+        address.is_loopback()
+            || self.own_addresses.contains_key(&address)
             || self.own_ranges.iter().any(|range| range.contains(&address))
     }
 
@@ -154,32 +158,25 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         Ok(())
     }
 
-    /// Docker's routing mesh shows the host's rules the published port, and so does ours.
     pub(super) fn to_forward(&self, tables: &Tables) -> Forwarded {
-        let ports = tables.ports.iter().filter(|_| !self.are_ports_closed);
-        let ports = ports.map(|(key, entry)| {
-            (
-                *key,
-                if entry.is_host {
-                    entry.target
-                } else {
-                    key.port
-                },
-            )
-        });
+        let open = if self.are_ports_closed {
+            Forwarded::default()
+        } else {
+            planner::forwarded(tables)
+        };
         let mut taken = self.taken_ports();
         taken.retain(|key| !tables.ports.contains_key(key));
         let families: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
         let yielded = self.balancer.yielded();
         let yielded = yielded.flat_map(|port| planner::port_keys(port, families.into_iter()));
         Forwarded {
-            ports: ports.collect(),
             yielded: yielded.collect(),
             taken,
             has_ipv6: self.forwarded.has_ipv6
                 || tables.networks.values().any(|it| it.gateway_ipv6.is_some())
                 || (tables.ports.iter())
                     .any(|(key, it)| key.address.is_ipv6() && it.everywhere != RingSpan::default()),
+            ..open
         }
     }
 

@@ -190,7 +190,10 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     fn marked(&self, ifindex: u32, entry: InterfaceEntry) -> InterfaceEntry {
         let has_policy = self.policies.has(ifindex);
+        let known = self.desired.network_by_vni(entry.vni);
         InterfaceEntry {
+            gateway: known
+                .and_then(|it| crate::control::planner::further_gateway(&it.network, entry.ipv4?)),
             has_policy,
             // Decrypted packets only lose their xfrm states at the host end.
             has_shortcut: has_policy && !entry.is_encrypted && !self.captures.include(ifindex),

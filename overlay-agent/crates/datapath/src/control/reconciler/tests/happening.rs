@@ -246,7 +246,7 @@ pub(super) fn spoil(row: &mut Row) {
         Row::Port(_, entry) => entry.target += 1,
         Row::OwnAddress(_, ifindex) => *ifindex += 1,
         Row::Listener(_, listener) => *listener += 1,
-        Row::Node((), entry) => entry.gateway_mtu += 1,
+        Row::Node((), entry) => entry.dns_ifindex += 1,
         Row::PortRange(_, entry) => entry.first += 1,
         Row::Rule(_, set) => *set += 1,
         Row::Identity(_, entry) => entry.stack += 1,

@@ -112,7 +112,7 @@ impl World {
 pub(super) fn pools() -> TransitPools {
     TransitPools {
         ipv4: Some("100.127.0.0/16".parse().unwrap()),
-        ipv6: None,
+        ..TransitPools::default()
     }
 }
 

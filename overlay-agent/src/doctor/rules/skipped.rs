@@ -1,0 +1,217 @@
+//! Finds rules at the prerouting hook that would match with Docker's driver, and miss our packets.
+
+use overlay_api::types::Check;
+use overlay_datapath::bpf::gateway_address;
+use overlay_model::{PortKey, transit_address};
+
+use super::{
+    NAME,
+    evaluate::{Packet, may_match, without_counters},
+    listing::{Chain, Ruleset},
+};
+use crate::{
+    doctor::{some_of, warn},
+    plumbing::{GATEWAY_NAME, firewall::legacy_listings, routes::everywhere},
+    shared::Shared,
+};
+
+/// Maximum depth of jumps, as in the kernel.
+const MAX_DEPTH: u32 = 16;
+
+/// A packet for a container's gateway only gets the host's address on Docker's bridge behind these rules.
+pub(super) fn at_gateway(shared: &Shared, ruleset: &Ruleset) -> Option<Check> {
+    let pools = shared.transit_pools()?;
+    let (source, host, gateway) = (
+        transit_address(pools.ipv4?, 1)?,
+        pools.docker_host?,
+        gateway_address(true).into(),
+    );
+    let matches = |rule: &str, destination| {
+        ["tcp", "udp"].into_iter().any(|protocol| {
+            let packet = Packet {
+                source,
+                destination,
+                protocol,
+                port: None,
+                is_received: true,
+                device: Some(GATEWAY_NAME),
+                forwarded_to: None,
+                is_established: false,
+            };
+            may_match(rule, &packet)
+        })
+    };
+    let chains = ruleset
+        .chains
+        .iter()
+        .filter(|it| it.hook.as_deref() == Some("prerouting"));
+    let found: Vec<String> = (chains.flat_map(|it| &it.rules))
+        .filter(|rule| matches(rule, host) && !matches(rule, gateway))
+        .map(|rule| format!("`{}`", without_counters(rule)))
+        .collect();
+    (!found.is_empty()).then(|| {
+        warn(
+            NAME,
+            format!("rules in PREROUTING for {host} do not apply when a container reaches the host at its gateway: {}", some_of(&found)),
+            format!("move them to INPUT, or let them match the destination {gateway}, too"),
+        )
+    })
+}
+
+/// The agent translates clients first, because Docker's routing mesh would take them. The kernel then skips all later NAT chains.
+pub(super) fn at_ports(shared: &Shared, ruleset: &Ruleset) -> Option<Check> {
+    let ports: Vec<PortKey> = shared.summary().ports.keys().copied().collect();
+    let mut found = find(ruleset, &ports);
+    for listing in legacy_listings("nat") {
+        found.extend(find(
+            &Ruleset::read_iptables("iptables", "nat", &listing),
+            &ports,
+        ));
+    }
+    (!found.is_empty()).then(|| {
+        warn(
+            NAME,
+            format!("rules in nat PREROUTING do not apply to the published ports of this driver: {}", some_of(&found)),
+            "set marks in the table `mangle`, ban clients in DOCKER-USER, and publish a further port instead of redirecting to one",
+        )
+    })
+}
+
+/// These programs translate ports of their own.
+fn is_of_program(chain: &Chain) -> bool {
+    ["firewalld", "kube-proxy"].contains(&chain.table.as_str())
+        || ["DOCKER", "KUBE-"]
+            .iter()
+            .any(|it| chain.name.starts_with(it))
+}
+
+fn find(ruleset: &Ruleset, ports: &[PortKey]) -> Vec<String> {
+    let mut found = Vec::new();
+    for chain in &ruleset.chains {
+        if chain.is_late_nat && chain.hook.as_deref() == Some("prerouting") && !is_of_program(chain)
+        {
+            visit(ruleset, chain, ports, 0, &mut found);
+        }
+    }
+    found
+}
+
+fn visit(ruleset: &Ruleset, chain: &Chain, ports: &[PortKey], depth: u32, found: &mut Vec<String>) {
+    for rule in &chain.rules {
+        let text = as_for_nft(&without_counters(rule));
+        let words: Vec<&str> = text.split(' ').collect();
+        let matched: Vec<PortKey> = ports
+            .iter()
+            .copied()
+            .filter(|port| is_for(&text, &words, port))
+            .collect();
+        let call = words
+            .windows(2)
+            .find(|it| ["jump", "goto", "-j", "-g"].contains(&it[0]));
+        match call.and_then(|it| ruleset.sibling(chain, it[1])) {
+            _ if matched.is_empty() || text == "return" || text == "-j RETURN" => {}
+            Some(called) if is_of_program(called) || depth == MAX_DEPTH => {}
+            Some(called) => visit(ruleset, called, &matched, depth + 1, found),
+            None => found.push(format!("`{}`", without_counters(rule))),
+        }
+    }
+}
+
+/// Translates the matches of iptables that tell most rules apart.
+fn as_for_nft(rule: &str) -> String {
+    let mut before = "";
+    let words = rule
+        .split(' ')
+        .map(|word| match (std::mem::replace(&mut before, word), word) {
+            ("!", _) => word.to_owned(),
+            (_, "-p") => "meta l4proto".to_owned(),
+            (_, "-m") | ("-m", _) => String::new(),
+            (_, "--dport" | "--dports") => "th dport".to_owned(),
+            ("--dport" | "--dports", ports) => format!("{{ {} }}", ports.replace(':', "-")),
+            _ => word.to_owned(),
+        });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+/// Whether a rule may match the clients of a port, or redirects others to it.
+fn is_for(rule: &str, words: &[&str], port: &PortKey) -> bool {
+    let numbers = rule.split([' ', ',', '-']).flat_map(str::parse);
+    let mut numbers = numbers
+        .filter(|it| port.ports().contains(it))
+        .chain([port.port]);
+    let is_redirected = matches!(words, [.., "redirect", "to", target] | [.., "REDIRECT", "--to-ports", target]
+        if target.trim_start_matches(':').parse().is_ok_and(|it| port.ports().contains(&it)));
+    is_redirected
+        || numbers.any(|number| {
+            let client = Packet {
+                source: everywhere(port.address).addr(),
+                destination: port.address,
+                protocol: &port.protocol.to_string(),
+                port: Some(number),
+                is_received: true,
+                device: None,
+                forwarded_to: None,
+                is_established: false,
+            };
+            may_match(rule, &client)
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use overlay_model::Protocol;
+
+    use super::*;
+
+    #[test]
+    fn only_rules_for_our_ports_are_named() {
+        let port = PortKey {
+            address: [0; 4].into(),
+            protocol: Protocol::Tcp,
+            port: 7000,
+            following: 9,
+        };
+        for (rule, of_iptables, count) in [
+            (
+                "tcp dport 7005 meta mark set 0x5",
+                "-p tcp -m tcp --dport 7005 -j MARK --set-xmark 0x5/0xffffffff",
+                1,
+            ),
+            ("ip saddr 192.0.2.9 accept", "-s 192.0.2.9/32 -j ACCEPT", 1),
+            (
+                "tcp dport 80 redirect to :7000",
+                "-p tcp -m tcp --dport 80 -j REDIRECT --to-ports 7000",
+                1,
+            ),
+            (
+                "tcp dport 20-22 dnat to 10.0.0.1",
+                "-p tcp -m tcp --dport 20:22 -j DNAT --to-destination 10.0.0.1",
+                0,
+            ),
+            (
+                "udp dport 7000 accept",
+                "-p udp -m udp --dport 7000 -j ACCEPT",
+                0,
+            ),
+            (
+                "fib daddr type local jump DOCKER",
+                "-m addrtype --dst-type LOCAL -j DOCKER",
+                0,
+            ),
+        ] {
+            let base = "chain PREROUTING {\ntype nat hook prerouting priority dstnat;";
+            let native = Ruleset::read(&format!(
+                "table ip nat {{\nchain DOCKER {{\naccept\n}}\n{base}\n{rule}\n}}\n}}"
+            ));
+            let legacy =
+                format!("-P PREROUTING ACCEPT\n-A DOCKER -j ACCEPT\n-A PREROUTING {of_iptables}");
+
+            assert_eq!(find(&native, &[port]).len(), count, "{rule}");
+            assert_eq!(
+                find(&Ruleset::read_iptables("iptables", "nat", &legacy), &[port]).len(),
+                count,
+                "{of_iptables}"
+            );
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The IPv4 ranges that this host has given to Docker. A transit pool in one of them hides no neighbour.
+
+use std::{fs, net::IpAddr};
+
+use ipnet::IpNet;
+use overlay_kernel::netlink::{Error, Socket, with_host_files};
+use serde_json::Value;
+
+/// The bridge of the containers on Docker's overlay driver, and the default bridge.
+pub(crate) const BRIDGES: [&str; 2] = ["docker_gwbridge", "docker0"];
+
+const SETTINGS: &str = "/etc/docker/daemon.json";
+
+#[derive(Debug, Default)]
+pub(super) struct DockerRanges {
+    /// The host's address on the first bridge.
+    pub(super) host: Option<IpAddr>,
+    /// The best first.
+    pub(super) ranges: Vec<IpNet>,
+}
+
+impl DockerRanges {
+    /// There are none until Docker has made a bridge. Routes of ours from before a reboot would make it choose another subnet.
+    pub(super) fn read(socket: &mut Socket) -> Result<Self, Error> {
+        let bridges = [bridge(socket, BRIDGES[0])?, bridge(socket, BRIDGES[1])?];
+        if bridges == [None; 2] {
+            return Ok(Self::default());
+        }
+        let text = with_host_files(|| fs::read(SETTINGS).unwrap_or_default()).unwrap_or_default();
+        Ok(Self::new(
+            bridges,
+            &serde_json::from_slice(&text).unwrap_or_default(),
+        ))
+    }
+
+    fn new([gateway, default]: [Option<IpNet>; 2], settings: &Value) -> Self {
+        // With that setting, the rest of the bridge's subnet belongs to others.
+        let whole = default.filter(|_| settings["fixed-cidr"].as_str().is_none_or(str::is_empty));
+        let pools = settings["default-address-pools"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .rev();
+        let pools = pools.filter_map(|pool| pool["base"].as_str()?.parse().ok().map(IpNet::V4));
+        let ranges = gateway.into_iter().chain(whole).chain(pools);
+        Self {
+            host: gateway.or(default).map(|it| it.addr()),
+            ranges: ranges.map(|it| it.trunc()).collect(),
+        }
+    }
+}
+
+/// The first IPv4 address of a bridge, with its prefix length.
+pub(crate) fn bridge(socket: &mut Socket, name: &str) -> Result<Option<IpNet>, Error> {
+    let Some(link) = socket.find_link(name)? else {
+        return Ok(None);
+    };
+    let mut addresses = socket.addresses(link.ifindex)?.into_iter();
+    let first = addresses.find(|it| it.address.is_ipv4());
+    Ok(first.and_then(|it| IpNet::new(it.address, it.prefix_length).ok()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_bridges_come_before_dockers_pools() {
+        let bridges = ["10.9.1.1/24", "172.17.0.1/16"].map(|it| it.parse().ok());
+        let of = |settings| format!("{:?}", DockerRanges::new(bridges, &settings).ranges);
+        let pools = json!([{"base": "10.9.0.0/16", "size": 24}, {"base": "fd00::/48", "size": 64}]);
+
+        assert_eq!(
+            of(json!({"default-address-pools": pools})),
+            "[10.9.1.0/24, 172.17.0.0/16, 10.9.0.0/16]"
+        );
+        assert_eq!(
+            of(json!({"fixed-cidr": "172.17.200.0/24"})),
+            "[10.9.1.0/24]"
+        );
+    }
+}

@@ -1,0 +1,239 @@
+//! Rules that know nothing of this driver do to its task what they do to a task of Docker's on the same host.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, Read as _, Write as _},
+    net::{IpAddr, SocketAddr},
+    thread,
+    time::Duration,
+};
+
+use overlay_tests::{Namespace, setting};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+
+use crate::{A, B, DRIVERS, NAMES, SERVICE, Scene};
+
+/// Stand for `NET`. The last ones have no task.
+const RANGES: [&str; 6] = [
+    "172.18.0.0/16",
+    "172.18.0.0/16",
+    "172.16.0.0/12",
+    "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16",
+    "172.17.0.0/16",
+    "172.30.0.0/16,10.0.0.0/8,240.0.0.0/4",
+];
+
+/// Each rule has its table and chain first.
+const RECIPES: &[&[&str]] = &[
+    &["filter INPUT -s NET -p tcp --dport 80 -j REJECT --reject-with tcp-reset"],
+    &["filter INPUT -s NET -p udp -j DROP"],
+    &["filter INPUT -d NET -p tcp --dport 80 -j DROP"],
+    &[
+        "filter INPUT -s NET -j ACCEPT",
+        "filter INPUT ! -i lo -m conntrack --ctstate NEW -j DROP",
+    ],
+    &["filter OUTPUT -d NET -p udp -m conntrack --ctstate NEW -j DROP"],
+    &["filter DOCKER-USER -i eth0 -d NET -m conntrack --ctstate NEW -j DROP"],
+    &["filter DOCKER-USER -s NET -p tcp --dport 80 -j REJECT"],
+    &["filter DOCKER-USER -s NET -p udp --sport 80 -j DROP"],
+    &[
+        "filter DOCKER-USER -d NET -p tcp --dport 80 -j RETURN",
+        "filter DOCKER-USER -i eth0 -m conntrack --ctstate NEW -j REJECT",
+    ],
+    &[
+        "filter DOCKER-USER -m conntrack --ctstate ESTABLISHED,RELATED -j RETURN",
+        "filter DOCKER-USER -s NET -j RETURN",
+        "filter DOCKER-USER -j DROP",
+    ],
+    &["filter FORWARD -d NET -p udp --dport 80 -j REJECT"],
+    &[
+        "mangle PREROUTING -s NET -p udp -j MARK --set-mark 7",
+        "filter DOCKER-USER -m mark --mark 7 -j DROP",
+    ],
+    &["mangle POSTROUTING -d NET -p tcp --dport 80 -j DROP"],
+    &["mangle POSTROUTING -j CONNMARK --restore-mark"],
+    &["nat POSTROUTING -s NET -o eth0 -j SNAT --to-source 192.0.2.99"],
+    &["nat POSTROUTING -s NET -o eth0 -p tcp -j ACCEPT"],
+    &["nat PREROUTING -s NET -p tcp --dport 80 -j REDIRECT --to-ports 80"],
+    &["raw PREROUTING -s NET -p udp -j DROP"],
+    &["raw PREROUTING -s NET -d 192.0.2.0/24 -p tcp -j DROP"],
+    &["raw PREROUTING -i eth0 -d NET -j DROP"],
+    &[DIFFERENCES[0].0],
+    &[DIFFERENCES[1].0],
+];
+
+/// From the manual: a rule, the way on which it does not apply, and how `doctor` names it.
+const DIFFERENCES: [(&str, &str, &str); 2] = [
+    (
+        "nat PREROUTING -i eth0 -p tcp --dport 8080:9080 -j REDIRECT --to-ports 9",
+        "tcp from outside",
+        "8080-9080",
+    ),
+    (
+        "raw PREROUTING -d 172.18.0.1 -p tcp --dport 80 -j DROP",
+        "tcp to the gateway",
+        "daddr 172.18.0.1",
+    ),
+];
+
+const SILENCE: Duration = Duration::from_secs(2);
+
+type Way = (&'static str, Namespace, SocketAddr);
+
+/// For each way and protocol, the server and the address that it has seen, or the failure.
+type Fate = BTreeMap<String, String>;
+
+fn ask((_, client, to): &Way, protocol: &str) -> io::Result<String> {
+    let mut answer = [0; 200];
+    let length = if protocol == "tcp" {
+        let mut stream = client.connect(*to, SILENCE)?;
+        stream.write_all(b"GET /")?;
+        stream.read(&mut answer)?
+    } else {
+        let socket = client.udp("0.0.0.0:0", SILENCE)?;
+        socket.connect(to)?;
+        socket.send(b"?")?;
+        socket.recv(&mut answer)?
+    };
+    let answer = String::from_utf8_lossy(&answer[..length]);
+    let line = answer.lines().last().ok_or(io::ErrorKind::UnexpectedEof)?;
+    Ok(match line.split_once("172.18.") {
+        Some((server, rest)) if rest != "0.1" => format!("{server}a container"),
+        Some(_) | None => line.to_owned(),
+    })
+}
+
+fn observe(ways: &[Way]) -> Fate {
+    let outcome = |way: &Way, protocol| match ask(way, protocol) {
+        Ok(answer) => answer,
+        // Docker's proxy accepts before it connects.
+        Err(_) if way.2.ip().is_loopback() => "fails".to_owned(),
+        Err(error) => format!("fails: {}", error.kind()),
+    };
+    thread::scope(|scope| {
+        let start = |way| ["tcp", "udp"].map(|it| (it, way, scope.spawn(move || outcome(way, it))));
+        let threads: Vec<_> = ways.iter().flat_map(start).collect();
+        (threads.into_iter())
+            .map(|(protocol, way, it)| {
+                (
+                    format!("{protocol} {}", way.0),
+                    it.join().expect("no panic"),
+                )
+            })
+            .collect()
+    })
+}
+
+impl Scene {
+    fn namespace_of(&self, name: &str, process: &str) -> Namespace {
+        self.sh(A, &format!("ip netns attach {name} {process}"));
+        let found = self.0[A].namespace(self.0.session(), name, &format!("netns/{name}"));
+        found.expect("a namespace")
+    }
+
+    /// Starts a task. Its ports have `mode=host`, because Docker's routing mesh needs IPVS.
+    fn ways(&self, host: &Namespace, (name, driver, digit): (&str, &str, u16)) -> Vec<Way> {
+        let port = digit * 1000 + 80;
+        let publish = format!("--publish mode=host,published={port},target=80");
+        self.sh(A, &format!(
+            "docker network create --driver {driver} {name}
+            {SERVICE} --name {name} --hostname task --network {name} --endpoint-mode dnsrr {publish} {publish},protocol=udp box:1"
+        ));
+        self.await_success(A, &format!("curl --max-time 2 127.0.0.1:{port}"));
+        let process = format!(
+            "$(docker inspect --format '{{{{.State.Pid}}}}' $(docker ps --quiet --filter name={name}))"
+        );
+        let task = self.namespace_of(name, &process);
+        let routes = task.ip(&["route show default"]).expect("routes");
+        assert_eq!(routes.lines().count(), 1, "{routes}");
+        let gateway = routes.split(' ').nth(2).expect("a gateway");
+        let ways = [
+            ("to the outside", &task, self.0.address(B), 80),
+            ("to the host", &task, self.0.address(A), 80),
+            ("to docker0", &task, "172.17.0.1", 80),
+            ("to docker_gwbridge", &task, "172.18.0.1", 80),
+            ("to the gateway", &task, gateway, 80),
+            ("from outside", &self.client(), self.0.address(A), port),
+            ("from the host", host, self.0.address(A), port),
+            ("from localhost", host, "127.0.0.1", port),
+        ];
+        let address = |text: &str| text.parse::<IpAddr>().expect("an address");
+        ways.map(|(name, from, to, port)| (name, from.clone(), (address(to), port).into()))
+            .into()
+    }
+
+    fn apply(&self, verb: &str, rules: &[String]) {
+        let command = |rule: &String| format!("iptables -t {}", rule.replacen(' ', verb, 1));
+        self.sh(
+            A,
+            &rules
+                .iter()
+                .rev()
+                .map(command)
+                .collect::<Vec<_>>()
+                .join("\n"),
+        );
+    }
+}
+
+fn combination(random: &mut StdRng) -> Vec<String> {
+    let count = random.random_range(1..=5);
+    let recipes: Vec<_> = RECIPES.sample(random, count).collect();
+    let fill = |recipe: &&[&str]| {
+        let range = RANGES.choose(random).expect("a range");
+        recipe
+            .iter()
+            .map(|rule| rule.replace("NET", range))
+            .collect::<Vec<_>>()
+    };
+    recipes.into_iter().flat_map(fill).collect()
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn both_drivers_tasks_have_the_same_fate() {
+    let scene = Scene::boot(&NAMES[..=B]);
+    let (own, server) = (
+        scene.0.address(A),
+        "docker run --detach --network host box:1",
+    );
+    scene.sh(A, overlay_tests::debian::docker::INSTALL_PACKAGE);
+    scene.sh(A, &format!("{server}; docker swarm init --advertise-addr {own}; ip address add 192.0.2.99/24 dev eth0"));
+    scene.sh(
+        B,
+        &format!("{server}; ip route add 172.18.0.0/16 via {own}"),
+    );
+    let host = scene.namespace_of("own", "1");
+    host.sysctl("net.ipv4.icmp_ratemask", "0")
+        .expect("no limit");
+    let [dockers, ours] = DRIVERS.map(|driver| scene.ways(&host, driver));
+
+    let seed = setting::number("OVERLAY_SEED", 1);
+    let (mut random, mut rules, mut outcomes) =
+        (StdRng::seed_from_u64(seed), Vec::new(), BTreeSet::new());
+    for step in 0..=setting::number("OVERLAY_COMBINATIONS", 8) {
+        scene.apply(" -I ", &rules);
+        let [mut expected, mut seen] = thread::scope(|scope| {
+            [&dockers, &ours]
+                .map(|ways| scope.spawn(|| observe(ways)))
+                .map(|it| it.join().expect("no panic"))
+        });
+        for (rule, way, named) in DIFFERENCES {
+            if rules.iter().any(|it| it == rule) && seen.remove(way) != expected.remove(way) {
+                scene.sh(
+                    A,
+                    &format!("overlay doctor --format json | grep -F '{named}'"),
+                );
+            }
+        }
+        assert_eq!(seen, expected, "seed {seed}, step {step}: {rules:#?}");
+        let has_failed =
+            |(way, it): (&String, &String)| way.starts_with("tcp") && it.contains("fails");
+        assert!(step > 0 || !seen.iter().any(has_failed), "{seen:#?}");
+        outcomes.insert(seen);
+        scene.apply(" -D ", &rules);
+        rules = combination(&mut random);
+    }
+    println!("{} different fates", outcomes.len());
+    assert!(outcomes.len() > 1);
+}

@@ -1,0 +1,168 @@
+//! The addresses by which a host and its containers know each other.
+
+use overlay_tests::{eventually, swarm::AGREED};
+
+use super::*;
+
+const GATEWAYS: [&str; 2] = ["10.1.0.1", "fd00:1::1"];
+
+const LEGACY_BAN: &str = "iptables -I FORWARD -s 172.30.255.254 -p icmp -j DROP";
+
+fn ip(text: &str) -> IpAddr {
+    text.parse().expect("an address")
+}
+
+impl Scene {
+    fn script(&self, script: &str) -> String {
+        self.host
+            .namespace()
+            .exec("sh", &["-ec", script])
+            .expect(script)
+    }
+
+    fn add_bridge(&self, name: &str, address: &str) {
+        self.script(&format!(
+            "for program in iptables ip6tables; do $program -P FORWARD ACCEPT; done
+            ip link add {name} up type bridge; ip address add {address} dev {name}"
+        ));
+    }
+
+    fn doctor_says(&self, text: &str) -> bool {
+        self.host
+            .findings(&[])
+            .expect("a report")
+            .iter()
+            .any(|it| it.contains(text))
+    }
+}
+
+/// The address that a server at port 80 sees, the same over TCP and UDP.
+fn seen_by(server: &Namespace, client: &Namespace, to: (IpAddr, u16)) -> IpAddr {
+    let listener = server.listen("[::]:80").expect("a listener");
+    let connection = Connection::open(client, to, &listener).expect("a connection");
+    connection.exchange_bytes(20_000).expect("an exchange");
+    let source = sockets::echo(
+        &udp(client, any(to.0, 0)),
+        to.into(),
+        &udp(server, any(to.0, 80)),
+    );
+    assert_eq!(source.expect("a reply").ip(), connection.source.ip());
+    connection.source.ip()
+}
+
+#[test]
+fn transit_addresses_follow_dockers_bridges() {
+    let scene = Scene::new();
+    let one = scene.container(
+        "one",
+        BLUE,
+        &["-p", "8080:80", "-p", "8080:80/udp", "-p", "8443:443"],
+    );
+    let (host, inside) = (scene.host.namespace(), one.namespace());
+    let expect = |transit: &str, own: &str| {
+        let is_routed = || {
+            host.ip(&[format!("route get {transit}")])
+                .is_ok_and(|it| it.contains(own) || own == GATEWAYS[0])
+        };
+        eventually(AGREED, transit, || {
+            scene.transit("one")[0] == ip(transit) && is_routed()
+        });
+        assert_eq!(scene.audit(), [""; 0]);
+        scene.exchange_all(inside).expect("outside access");
+        assert_eq!(seen_by(host, inside, (ip(GATEWAYS[0]), 80)), ip(transit));
+        assert_eq!(seen_by(inside, host, (ip("127.0.0.1"), 8080)), ip(own));
+        let client = seen_by(
+            inside,
+            &scene.outside.namespace,
+            (both(&scene.own)[0], 8080),
+        );
+        assert_eq!(client, both(&scene.outside)[0]);
+        assert_eq!(scene.script("ip -4 route show dev ovgw").lines().count(), 2);
+    };
+    expect("250.111.0.1", GATEWAYS[0]);
+
+    scene.add_bridge("docker0", "172.17.0.1/16");
+    expect("172.17.128.1", "172.17.0.1");
+    scene.add_bridge("docker_gwbridge", "10.99.0.1/24");
+    expect("172.17.128.1", "10.99.0.1");
+    assert!(scene.doctor_says("too small"));
+    scene.script("ip link delete docker_gwbridge");
+    scene.add_bridge("docker_gwbridge", "172.18.0.1/16");
+    expect("172.18.128.1", "172.18.0.1");
+    assert!(!scene.doctor_says("transit"));
+    assert!(!scene.script("nft list ruleset").contains("172.30.255.254"));
+
+    scene.script("ip link delete docker_gwbridge; ip link delete docker0");
+    expect("250.111.0.1", GATEWAYS[0]);
+}
+
+#[test]
+fn rules_for_the_alias_keep_it_or_fail_the_doctor() {
+    let mut scene = Scene::idle(|config| config);
+    scene.add_bridge("docker_gwbridge", "172.18.0.1/16");
+    scene.host.start_agent().expect("started");
+    let one = scene.container("one", BLUE, &[]);
+
+    scene.script(LEGACY_BAN);
+    assert!(scene.doctor_says("rules for release 0.4.0"));
+    assert_eq!(scene.transit("one")[0], ip("172.18.128.1"));
+
+    one.detach(&scene.host, BLUE).expect("detached");
+    scene.script(LEGACY_BAN);
+    eventually(AGREED, "the alias", || {
+        scene.doctor_says("keeps the addresses")
+    });
+    one.attach(&scene.host, BLUE, &[]).expect("attached");
+    assert_eq!(lost(one.namespace(), both(&scene.outside)[0]).received, 0);
+    scene.script("iptables -F FORWARD");
+    scene.host.restart_agent().expect("restarted");
+    assert_eq!(scene.transit("one")[0], ip("250.111.0.1"));
+    scene.exchange_all(one.namespace()).expect("outside access");
+}
+
+#[test]
+fn the_gateway_is_the_host_unless_the_network_or_a_rule_says_no() {
+    let scene = Scene::new();
+    let host = scene.host.namespace();
+    let open = scene.container("open", BLUE, &["--allow-to", "host"]);
+    let closed = scene.container(
+        "closed",
+        BLUE,
+        &["--allow-to", "10.1.0.0/24 fd00:1::/64 internet"],
+    );
+    let dark = scene.container("dark", DARK, &["-p", "8080:80", "-p", "8080:80/udp"]);
+
+    for (gateway, transit) in GATEWAYS.map(ip).into_iter().zip(scene.transit("open")) {
+        assert_eq!(seen_by(host, open.namespace(), (gateway, 80)), transit);
+        answers(Ping::new(open.namespace(), gateway)).expect("a reply");
+        assert_eq!(lost(closed.namespace(), gateway).received, 0);
+    }
+    for (gateway, loopback) in [("10.3.0.1", "127.0.0.1"), ("fd00:3::1", "::1")] {
+        assert_eq!(lost(dark.namespace(), ip(gateway)).received, 0);
+        assert_eq!(
+            seen_by(dark.namespace(), host, (ip(loopback), 8080)),
+            ip(gateway)
+        );
+    }
+}
+
+#[test]
+fn no_container_reaches_the_hosts_loopback_addresses() {
+    let scene = Scene::new();
+    let guest = scene.guest("one");
+    let inside = guest.namespace();
+    inside
+        .sysctl("net.ipv4.conf.all.route_localnet", "1")
+        .expect("set");
+    inside
+        .ip(&["address delete 127.0.0.1/8 dev lo"])
+        .expect("deleted");
+
+    let [counted] = Counters::during([&scene.host], || {
+        ensure!(lost(inside, ip("127.0.0.1")).received == 0);
+        Ok(())
+    })
+    .expect("no reply");
+
+    assert_eq!(counted.losses(), [("no-route", 1)]);
+}

@@ -1,0 +1,76 @@
+//! An upgraded host keeps the addresses that its rules and lists name, until it is told to take Docker's.
+
+use std::net::{IpAddr, SocketAddr};
+
+use overlay_tests::{
+    Binaries, Session, Swarm, Wiring,
+    traffic::{Connection, ping},
+};
+
+#[test]
+#[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
+fn a_host_keeps_its_addresses_until_it_changes_over() {
+    let former = Binaries::former().expect("the earlier release");
+    let session = Session::for_test().expect("a session");
+    let mut swarm =
+        Swarm::besides(session, Wiring::default(), &["a", "x"], 1, &former, "").expect("a swarm");
+    let [host, outside] = [0, 1].map(|place| swarm[place].namespace().clone());
+    let [own, other] = [0, 1].map(|place| swarm[place].machine().address());
+    host.ip(&[
+        "link add docker_gwbridge up type bridge",
+        "address add 172.18.0.1/16 dev docker_gwbridge",
+    ])
+    .expect("a bridge");
+    swarm.network("blue", &[]).expect("a network");
+    let (guest, _) = swarm
+        .guest_with(0, "blue", "one", &["--publish=8080:80"])
+        .expect("a container");
+    let inside = guest.namespace();
+    let connect = || {
+        let ways: [(_, _, SocketAddr); 4] = [
+            (inside, &host, (own, 80).into()),
+            (&host, inside, ([127, 0, 0, 1], 8080).into()),
+            (inside, &outside, (other, 80).into()),
+            (&outside, inside, (own, 8080).into()),
+        ];
+        ways.map(|(client, server, to)| {
+            Connection::open(
+                client,
+                to,
+                &server.listen("0.0.0.0:80").expect("a listener"),
+            )
+            .expect("a connection")
+        })
+    };
+    let sources = |all: &[Connection; 4]| all.each_ref().map(|it| it.source.ip());
+    let before = connect();
+
+    swarm
+        .host_mut(0)
+        .restart_with(&Binaries::find().expect("this release"))
+        .expect("the upgrade");
+
+    before
+        .iter()
+        .try_for_each(Connection::exchange)
+        .expect("open connections");
+    assert_eq!(sources(&connect()), sources(&before));
+    let ban = "table ip own { chain ban { type filter hook forward priority 0; ip saddr 172.30.255.254 drop; }; }";
+    host.exec("nft", &[ban]).expect("a ban");
+    assert!(!ping(inside, other, 1).expect("a ping").is_complete());
+    let report = swarm[0]
+        .output(&["doctor", "--format=json"])
+        .expect("a report");
+    assert!(
+        report.contains("outside.legacy_addresses: false"),
+        "{report}"
+    );
+
+    swarm[0]
+        .write_swarm_config("outside: {legacy_addresses: false}\n")
+        .expect("the setting");
+    swarm.host_mut(0).restart_agent().expect("a restart");
+
+    let [transit, bridge] = [[172, 18, 128, 1], [172, 18, 0, 1]].map(IpAddr::from);
+    assert_eq!(sources(&connect()), [transit, bridge, own, other]);
+}
