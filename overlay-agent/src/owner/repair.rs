@@ -163,7 +163,7 @@ impl Owner {
             })?;
         let pools = relocated.unwrap_or_default();
         if pools != self.reconciler.transit_pools() {
-            info!(pools = ?Vec::from_iter(pools.iter()), "updating the transit addresses");
+            info!(pools = ?pools.iter().collect::<Vec<_>>(), "updating the transit addresses");
             let directory = self.shared.directory();
             self.reconciler.move_transit(pools, directory.iter())?;
         }

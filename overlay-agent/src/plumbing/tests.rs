@@ -34,6 +34,7 @@ fn config() -> InterfaceConfig {
         on_link: vec!["10.9.0.0/24".parse().unwrap()],
         via: vec![("0.0.0.0/0".parse().unwrap(), [10, 1, 0, 1].into())],
         reply_routes: Vec::new(),
+        has_default_from_docker: false,
         silent_gateways: Vec::new(),
     }
 }

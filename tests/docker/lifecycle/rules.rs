@@ -213,24 +213,27 @@ fn both_drivers_tasks_have_the_same_fate() {
         (StdRng::seed_from_u64(seed), Vec::new(), BTreeSet::new());
     for step in 0..=setting::number("OVERLAY_COMBINATIONS", 8) {
         scene.apply(" -I ", &rules);
-        let [mut expected, mut seen] = thread::scope(|scope| {
+        let [mut expected, mut observed] = thread::scope(|scope| {
             [&dockers, &ours]
                 .map(|ways| scope.spawn(|| observe(ways)))
                 .map(|it| it.join().expect("no panic"))
         });
         for (rule, way, named) in DIFFERENCES {
-            if rules.iter().any(|it| it == rule) && seen.remove(way) != expected.remove(way) {
+            if rules.iter().any(|it| it == rule) && observed.remove(way) != expected.remove(way) {
                 scene.sh(
                     A,
                     &format!("overlay doctor --format json | grep -F '{named}'"),
                 );
             }
         }
-        assert_eq!(seen, expected, "seed {seed}, step {step}: {rules:#?}");
+        assert_eq!(observed, expected, "seed {seed}, step {step}: {rules:#?}");
         let has_failed =
             |(way, it): (&String, &String)| way.starts_with("tcp") && it.contains("fails");
-        assert!(step > 0 || !seen.iter().any(has_failed), "{seen:#?}");
-        outcomes.insert(seen);
+        assert!(
+            step > 0 || !observed.iter().any(has_failed),
+            "{observed:#?}"
+        );
+        outcomes.insert(observed);
         scene.apply(" -D ", &rules);
         rules = combination(&mut random);
     }

@@ -122,7 +122,7 @@ enum Which {
     Package,
     /// Real fail2ban, ufw and firewalld on a host with Docker
     Firewalls,
-    /// Real PostgreSQL, nginx, a registry and log drivers between hosts and tasks, on both drivers
+    /// A real database, nginx, a registry and log drivers between hosts and tasks, on both drivers
     Apps,
     /// The package for arm64 in virtual machines with Linux 6.1 and 6.12
     Arm64,

@@ -172,7 +172,9 @@ fn at(key: &PortKey) -> String {
         IpAddr::V6(address) if address.is_loopback() => {
             format!("ip6 daddr {} ", IpAddr::from(FRONT_IPV6))
         }
-        address => format!("{} daddr {address} ", family(address.is_ipv4())),
+        address @ (IpAddr::V4(_) | IpAddr::V6(_)) => {
+            format!("{} daddr {address} ", family(address.is_ipv4()))
+        }
     }
 }
 
