@@ -53,7 +53,11 @@ const RECIPES: &[&[&str]] = &[
     &["mangle POSTROUTING -d NET -p tcp --dport 80 -j DROP"],
     &["mangle POSTROUTING -j CONNMARK --restore-mark"],
     &["nat POSTROUTING -s NET -o eth0 -j SNAT --to-source 192.0.2.99"],
-    &["nat POSTROUTING -s NET -o eth0 -p tcp -j ACCEPT"],
+    // Without the second rule, Docker 28 drops the replies to its own containers.
+    &[
+        "nat POSTROUTING -s NET -o eth0 -p tcp -j ACCEPT",
+        "raw PREROUTING -i eth0 -p tcp --sport 80 -j ACCEPT",
+    ],
     &["nat PREROUTING -s NET -p tcp --dport 80 -j REDIRECT --to-ports 80"],
     &["raw PREROUTING -s NET -p udp -j DROP"],
     &["raw PREROUTING -s NET -d 192.0.2.0/24 -p tcp -j DROP"],
