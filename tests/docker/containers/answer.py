@@ -18,7 +18,10 @@ def answer_packets():
     packets.bind(("::", 80))
     while True:
         client = packets.recvfrom(1000)[1]
-        packets.sendto(say(client), client)
+        try:
+            packets.sendto(say(client), client)
+        except PermissionError:
+            pass  # An output rule has dropped the answer.
 
 
 # The first process of a container only ends for signals that it handles.
