@@ -167,14 +167,13 @@ fn rules<'a>(keys: impl Iterator<Item = &'a PortKey>, action: &str) -> Vec<Strin
 
 /// The match for a port's address, if it has one.
 fn at(key: &PortKey) -> String {
-    match key.address {
-        address if address.is_unspecified() => String::new(),
-        IpAddr::V6(address) if address.is_loopback() => {
-            format!("ip6 daddr {} ", IpAddr::from(FRONT_IPV6))
-        }
-        address @ (IpAddr::V4(_) | IpAddr::V6(_)) => {
-            format!("{} daddr {address} ", family(address.is_ipv4()))
-        }
+    let address = key.address;
+    if address.is_unspecified() {
+        String::new()
+    } else if address.is_ipv6() && address.is_loopback() {
+        format!("ip6 daddr {} ", IpAddr::from(FRONT_IPV6))
+    } else {
+        format!("{} daddr {address} ", family(address.is_ipv4()))
     }
 }
 
