@@ -288,10 +288,10 @@ impl Owner {
         if let Err(error) = Record::of(&self.shared.settings.data_dir).write(true) {
             return warn!(
                 error = chain(&error),
-                "could not change to the addresses of 0.4.0"
+                "could not enable the legacy addresses that firewall rules name; run `overlay doctor`"
             );
         }
-        info!("using the addresses of 0.4.0, because firewall rules name them");
+        info!("using legacy addresses because firewall rules name them");
         self.reconciler.plumbing().use_legacy_addresses();
         self.refresh();
     }

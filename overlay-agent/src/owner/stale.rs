@@ -167,13 +167,13 @@ impl Owner {
                 client,
                 server,
             } = *connection;
-            let port = published(forwarded, protocol, server);
+            let port = || published(forwarded, protocol, server);
             if receiver.ip() == front(pools, receiver.is_ipv4()) {
-                return port.is_none();
+                return port().is_none();
             }
             let is_task = forwarded.tasks.contains_key(&receiver.ip());
             if receiver != server && (is_task || self.stale.unpublished.contains(&receiver.ip())) {
-                return match port {
+                return match port() {
                     Some(Some(port)) => {
                         !is_task
                             || !admits(port, client.ip())
@@ -187,7 +187,7 @@ impl Owner {
                 || is_gone(protocol, receiver)
                 || protocol == Protocol::Udp.number()
                     && self.reconciler.is_own_address(server.ip())
-                    && port.is_some()
+                    && port().is_some()
         };
         let mut conntrack = Conntrack::open()?;
         for selection in &self.stale.selections {

@@ -11,7 +11,11 @@ use overlay_files::FileError;
 use overlay_kernel::netlink::Socket;
 use overlay_model::TransitPools;
 
-use super::{RULES_TABLE, firewall::legacy_listings, nft};
+use super::{
+    RULES_TABLE,
+    firewall::{legacy_listings, net},
+    nft,
+};
 
 /// The answer, in a file of the data directory.
 pub(crate) struct Record(PathBuf);
@@ -40,17 +44,13 @@ impl Record {
 
 /// Whether a rule names the alias or the usual pool. The front address alone is in a rule of the agent's.
 pub(super) fn is_named_in(rule: &str) -> bool {
-    let net = |word: &str| {
-        word.parse()
-            .or_else(|_| word.parse::<IpAddr>().map(IpNet::from))
-    };
     let [alias, front] = [FIREWALL_ALIAS, FRONT_IPV4].map(|it| IpNet::from(IpAddr::from(it)));
     let is_in_pool = |it| {
         TransitPools::usual()
             .ipv4
             .is_some_and(|pool| pool.contains(&it))
     };
-    let mut named = rule.split([' ', '\t', ',', '-']).flat_map(net);
+    let mut named = rule.split([' ', '\t', ',', '-']).filter_map(net);
     named.any(|it| it == alias || it != front && is_in_pool(it))
 }
 

@@ -9,7 +9,7 @@ use super::listing::{Chain, Ruleset};
 use crate::plumbing::GATEWAY_NAME;
 
 /// Maximum depth of jumps, as in the kernel.
-const MAX_DEPTH: u32 = 16;
+pub(super) const MAX_DEPTH: u32 = 16;
 
 /// What rules see of a packet.
 #[derive(Clone, Copy, Debug)]

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::plumbing::{
     GATEWAY_NAME,
-    firewall::{DOCKER_USER, nft_command},
+    firewall::{DOCKER_USER, net, nft_command},
 };
 
 /// A rule of iptables or of nft.
@@ -92,12 +92,6 @@ impl Rule {
         };
         self.rest == other.rest && (self.source.is_none() || source(self) == source(other))
     }
-}
-
-fn net(word: &str) -> Option<IpNet> {
-    word.parse()
-        .or_else(|_| word.parse::<IpAddr>().map(IpNet::from))
-        .ok()
 }
 
 /// The commands for the rules that have no counterpart yet, in their order.

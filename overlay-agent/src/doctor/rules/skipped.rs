@@ -6,7 +6,7 @@ use overlay_model::{PortKey, transit_address};
 
 use super::{
     NAME,
-    evaluate::{Packet, may_match, without_counters},
+    evaluate::{MAX_DEPTH, Packet, may_match, without_counters},
     listing::{Chain, Ruleset},
 };
 use crate::{
@@ -14,9 +14,6 @@ use crate::{
     plumbing::{GATEWAY_NAME, firewall::legacy_listings, routes::everywhere},
     shared::Shared,
 };
-
-/// Maximum depth of jumps, as in the kernel.
-const MAX_DEPTH: u32 = 16;
 
 /// A packet for a container's gateway only gets the host's address on Docker's bridge behind these rules.
 pub(super) fn at_gateway(shared: &Shared, ruleset: &Ruleset) -> Option<Check> {

@@ -8,9 +8,11 @@ mod placement;
 
 use std::{
     io::{self, Write as _},
+    net::IpAddr,
     process::Command,
 };
 
+use ipnet::IpNet;
 use nix::net::if_::if_nametoindex;
 use overlay_kernel::netlink::with_host_files;
 use overlay_model::TransitPools;
@@ -168,6 +170,13 @@ fn has_docker_run() -> bool {
 /// What [`Firewall::read`] depends on besides nftables.
 pub(crate) fn unannounced() -> impl Eq + Send {
     (has_docker_run(), iptables::legacy_rules())
+}
+
+/// The address or prefix that a word of a rule names.
+pub(crate) fn net(word: &str) -> Option<IpNet> {
+    word.parse()
+        .or_else(|_| word.parse::<IpAddr>().map(IpNet::from))
+        .ok()
 }
 
 /// The line for a shell that has nft execute a script.

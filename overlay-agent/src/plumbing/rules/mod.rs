@@ -300,7 +300,9 @@ mod tests {
         ] {
             let text = definition(family, &chains(net, 4789));
 
-            assert!(text.contains(&format!(" daddr {{ {dns}/")), "{text}");
+            let start = format!("{family} daddr {{ {dns}/");
+            let drops = |rule: &str| rule.starts_with(&start) && rule.contains(" } drop ");
+            assert!(text.lines().any(drops), "{text}");
         }
     }
 
