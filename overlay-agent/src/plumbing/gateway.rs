@@ -316,6 +316,7 @@ impl HostGateway {
         for (address, length) in addresses(pools) {
             was_changed |= ensure_address(socket, near.ifindex, address, length)?;
         }
+        was_changed |= copy_dockers_address(socket, near.ifindex, pools)?;
         if !self.is_clean {
             remove_other_pools(socket, near.ifindex, pools)?;
             self.is_clean = true;
@@ -405,6 +406,29 @@ fn addresses(pools: TransitPools) -> impl Iterator<Item = (IpAddr, u8)> {
         ]
         .map(|it| (it, pool.max_prefix_len()))
     })
+}
+
+/// The target `REDIRECT` leads to the first address of the interface. That must be the same as for Docker's containers.
+fn copy_dockers_address(
+    socket: &mut Socket,
+    ifindex: u32,
+    pools: TransitPools,
+) -> Result<bool, Error> {
+    let wanted = pools.docker_host.filter(|_| !pools.are_legacy);
+    let present = socket
+        .addresses(ifindex)?
+        .into_iter()
+        .find(|it| it.is_hidden);
+    if present.map(|it| it.address) == wanted {
+        return Ok(false);
+    }
+    if let Some(stale) = present {
+        socket.delete_address(&stale)?;
+    }
+    if let Some(address) = wanted {
+        socket.add_hidden_address(ifindex, address)?;
+    }
+    Ok(true)
 }
 
 pub(super) fn ensure_address(

@@ -62,23 +62,13 @@ const RECIPES: &[&[&str]] = &[
     &["raw PREROUTING -s NET -p udp -j DROP"],
     &["raw PREROUTING -s NET -d 192.0.2.0/24 -p tcp -j DROP"],
     &["raw PREROUTING -i eth0 -d NET -j DROP"],
-    &[DIFFERENCES[0].0],
-    &[DIFFERENCES[1].0],
+    &[SKIPPED],
+    &["raw PREROUTING -d 172.18.0.1 -p tcp --dport 80 -j DROP"],
+    &["mangle PREROUTING -d NET -p udp --dport 80 -j DROP"],
 ];
 
-/// From the manual: a rule, the way on which it does not apply, and how `doctor` names it.
-const DIFFERENCES: [(&str, &str, &str); 2] = [
-    (
-        "nat PREROUTING -i eth0 -p tcp --dport 8080:9080 -j REDIRECT --to-ports 9",
-        "tcp from outside",
-        "8080-9080",
-    ),
-    (
-        "raw PREROUTING -d 172.18.0.1 -p tcp --dport 80 -j DROP",
-        "tcp to the gateway",
-        "daddr 172.18.0.1",
-    ),
-];
+/// From the manual: it does not apply to clients of our ports.
+const SKIPPED: &str = "nat PREROUTING -i eth0 -p tcp --dport 8080:9080 -j REDIRECT --to-ports 9";
 
 const SILENCE: Duration = Duration::from_secs(2);
 
@@ -217,18 +207,20 @@ fn both_drivers_tasks_have_the_same_fate() {
         (StdRng::seed_from_u64(seed), Vec::new(), BTreeSet::new());
     for step in 0..=setting::number("OVERLAY_COMBINATIONS", 8) {
         scene.apply(" -I ", &rules);
+        let has = |ending| rules.iter().any(|it| it.ends_with(ending));
+        // `br_netfilter` would send the resets for Docker's task from the wrong address.
+        let garbles_resets = has("--to-ports 80") && has("tcp-reset");
+        let is_on = if garbles_resets { "0" } else { "1" };
+        host.sysctl("net.bridge.bridge-nf-call-iptables", is_on)
+            .expect("br_netfilter");
         let [mut expected, mut observed] = thread::scope(|scope| {
             [&dockers, &ours]
                 .map(|ways| scope.spawn(|| observe(ways)))
                 .map(|it| it.join().expect("no panic"))
         });
-        for (rule, way, named) in DIFFERENCES {
-            if rules.iter().any(|it| it == rule) && observed.remove(way) != expected.remove(way) {
-                scene.sh(
-                    A,
-                    &format!("overlay doctor --format json | grep -F '{named}'"),
-                );
-            }
+        let way = "tcp from outside";
+        if has(SKIPPED) && observed.remove(way) != expected.remove(way) {
+            scene.sh(A, "overlay doctor --format json | grep -F 8080-9080");
         }
         assert_eq!(observed, expected, "seed {seed}, step {step}: {rules:#?}");
         let has_failed =

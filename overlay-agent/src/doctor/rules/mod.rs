@@ -95,7 +95,6 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
     checks.extend(unseen_bans(&ruleset, &firewall));
     checks.extend(flowtable(&ruleset));
     checks.extend(skipped::at_ports(shared, &ruleset));
-    checks.extend(skipped::at_gateway(shared, &ruleset));
     // Output rules for Docker's ranges are not meant for containers.
     if let Some(pools) = shared.transit_pools().filter(|pools| pools.need_alias()) {
         let commands = lapsed_rules(&ruleset, &pools.iter().collect::<Vec<_>>());

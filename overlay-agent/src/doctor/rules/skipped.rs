@@ -1,8 +1,7 @@
 //! Finds rules at the prerouting hook that would match with Docker's driver, and miss our packets.
 
 use overlay_api::types::Check;
-use overlay_datapath::bpf::gateway_address;
-use overlay_model::{PortKey, transit_address};
+use overlay_model::PortKey;
 
 use super::{
     NAME,
@@ -11,49 +10,9 @@ use super::{
 };
 use crate::{
     doctor::{some_of, warn},
-    plumbing::{GATEWAY_NAME, firewall::legacy_listings, routes::everywhere},
+    plumbing::{firewall::legacy_listings, routes::everywhere},
     shared::Shared,
 };
-
-/// A packet for a container's gateway only gets the host's address on Docker's bridge behind these rules.
-pub(super) fn at_gateway(shared: &Shared, ruleset: &Ruleset) -> Option<Check> {
-    let pools = shared.transit_pools()?;
-    let (source, host, gateway) = (
-        transit_address(pools.ipv4?, 1)?,
-        pools.docker_host?,
-        gateway_address(true).into(),
-    );
-    let matches = |rule: &str, destination| {
-        ["tcp", "udp"].into_iter().any(|protocol| {
-            let packet = Packet {
-                source,
-                destination,
-                protocol,
-                port: None,
-                is_received: true,
-                device: Some(GATEWAY_NAME),
-                forwarded_to: None,
-                is_established: false,
-            };
-            may_match(rule, &packet)
-        })
-    };
-    let chains = ruleset
-        .chains
-        .iter()
-        .filter(|it| it.hook.as_deref() == Some("prerouting"));
-    let found: Vec<String> = (chains.flat_map(|it| &it.rules))
-        .filter(|rule| matches(rule, host) && !matches(rule, gateway))
-        .map(|rule| format!("`{}`", without_counters(rule)))
-        .collect();
-    (!found.is_empty()).then(|| {
-        warn(
-            NAME,
-            format!("rules in PREROUTING for {host} do not apply when a container reaches the host at its gateway: {}", some_of(&found)),
-            format!("move them to INPUT, or let them match the destination {gateway}, too"),
-        )
-    })
-}
 
 /// The agent translates clients first, because Docker's routing mesh would take them. The kernel then skips all later NAT chains.
 pub(super) fn at_ports(shared: &Shared, ruleset: &Ruleset) -> Option<Check> {

@@ -23,6 +23,9 @@ const LAST: i32 = 500;
 const OWN: &str = "meta iif 0";
 pub(super) const RECEIVED: &str = "meta iif != 0";
 
+/// The priority of a packet for a container's gateway, as a class of traffic control.
+const FOR_GATEWAY: &str = "6f77:20";
+
 /// NAT skips these packets.
 pub(super) const WITHOUT_NAT: &str = "ct state invalid,untracked";
 
@@ -57,7 +60,13 @@ pub(super) struct Table {
 impl Table {
     /// Running hosts are compared with a hash of this text, so any change to it rewrites their tables.
     pub(super) fn chains(&self) -> Vec<Chain> {
-        let mut chains = [self.translating(), self.forwarding(), self.masquerading()].concat();
+        let mut chains = [
+            self.arriving(),
+            self.translating(),
+            self.forwarding(),
+            self.masquerading(),
+        ]
+        .concat();
         if self.is_v4() && self.pools.need_alias() {
             chains.extend(alias::chains(self.pool));
         }
@@ -118,25 +127,47 @@ impl Table {
                 format!("ip6 daddr {front} goto published"),
             ]
         };
-        let mut chains = vec![
+        vec![
             ("containers", None, containers),
             ("clients", Some(hook("nat", "prerouting", -110)), clients),
             ("own_clients", Some(hook("nat", "output", -110)), own),
-        ];
-        // Behind Docker's chains, so that containers reach its ports at their gateway, too.
-        let host = host_address(self.pools, is_v4);
-        let to_host = vec![format!("{ip} daddr {gateway} dnat to {host}")];
-        chains.extend(
-            (host != gateway).then(|| ("to_host", Some(hook("nat", "prerouting", 99)), to_host)),
-        );
+        ]
+    }
+
+    /// The chains around `raw` and connection tracking. Where a container sends to its gateway, others' rules see the host's address
+    /// on Docker's bridge. Only connection tracking sees the gateway's, and so gives it to the replies.
+    fn arriving(&self) -> Vec<Chain> {
+        let (ip, front) = self.words();
+        let gateway = IpAddr::from(gateway_address(self.is_v4()));
+        let host = host_address(self.pools, self.is_v4());
+        let chain =
+            |name, kind, priority, rules| (name, Some(hook(kind, "prerouting", priority)), rules);
+        // The programs only borrow the kernel's reassembly: the datagram is for a virtual IP, or on the direct path.
+        let mut first = vec![format!("meta mark {REASSEMBLE:#x} dup to {front} drop")];
+        let mut chains = Vec::new();
+        if self.pools.docker_host == Some(host) {
+            let shown = format!("ip daddr {gateway} iifname \"{NEAR}\"");
+            first.push(format!(
+                "{shown} meta priority set {FOR_GATEWAY} ip daddr set {host}"
+            ));
+            let before =
+                format!("ip daddr {host} meta priority {FOR_GATEWAY} ip daddr set {gateway}");
+            let behind = format!("{shown} ct direction original ip daddr set {host}");
+            chains.push(chain("before_tracking", "filter", -201, vec![before]));
+            chains.push(chain("behind_tracking", "filter", -199, vec![behind]));
+        }
+        if host != gateway {
+            // Behind Docker's chains, so that containers reach its ports at their gateway, too.
+            let rule = format!("ct original {ip} daddr {gateway} dnat to {host}");
+            chains.push(chain("to_host", "nat", 99, vec![rule]));
+        }
+        chains.push(chain("before_raw", "filter", -310, first));
         chains
     }
 
-    /// The chains for all packets.
+    /// The chains for all packets that leave.
     fn forwarding(&self) -> Vec<Chain> {
         let (ip, front) = self.words();
-        // The programs only borrow the kernel's reassembly: the datagram is for a virtual IP, or on the direct path.
-        let fragments = vec![format!("meta mark {REASSEMBLE:#x} dup to {front} drop")];
         let last = vec![
             format!("oifname \"{NEAR}\" goto to_gateway"),
             // If the route is missing, packets for containers must not leave elsewhere.
@@ -155,11 +186,6 @@ impl Table {
             );
         }
         vec![
-            (
-                "reassembled",
-                Some(hook("filter", "prerouting", -310)),
-                fragments,
-            ),
             ("true_destination", None, destination),
             ("leaving", Some(hook("filter", "postrouting", LAST)), last),
         ]
@@ -169,9 +195,11 @@ impl Table {
     /// come first, except where they would hide a client from its task, or leave a container one of the agent's ports.
     fn masquerading(&self) -> Vec<Chain> {
         let (ip, front) = self.words();
+        // Beside Docker's swarm, gossip has the next port.
         let own_ports: BTreeSet<u16> = self
             .gossip_port
             .into_iter()
+            .flat_map(|port| [port, port.saturating_add(1)])
             .chain([self.vxlan_port])
             .collect();
         let host = host_address(self.pools, self.is_v4());

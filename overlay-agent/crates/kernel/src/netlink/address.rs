@@ -5,7 +5,10 @@ use std::net::IpAddr;
 use netlink_packet_core::{DecodeError, parse_u32};
 use netlink_packet_route::{
     RouteNetlinkMessage,
-    address::{AddressAttribute, AddressFlags, AddressHeader, AddressHeaderFlags, AddressMessage},
+    address::{
+        AddressAttribute, AddressFlags, AddressHeader, AddressHeaderFlags, AddressMessage,
+        AddressScope,
+    },
 };
 
 use super::{
@@ -31,6 +34,8 @@ pub struct InterfaceAddress {
     pub is_duplicate: bool,
     /// Whether it has no lifetime and stays until it is deleted.
     pub is_permanent: bool,
+    /// Whether its scope is `host`.
+    pub is_hidden: bool,
 }
 
 impl InterfaceAddress {
@@ -57,6 +62,7 @@ impl InterfaceAddress {
             is_tentative: flags.contains(AddressFlags::Tentative),
             is_duplicate: flags.contains(AddressFlags::Dadfailed),
             is_permanent: flags.contains(AddressFlags::Permanent),
+            is_hidden: header.scope == AddressScope::Host,
         }))
     }
 }
@@ -81,6 +87,31 @@ impl Socket {
                 failure.during(
                     "add",
                     format!("address {address}/{prefix_length} to {interface}"),
+                )
+            })
+    }
+
+    /// Adds an IPv4 address with the scope `host`. The kernel lists it before all others, and never chooses it as a source.
+    pub fn add_hidden_address(&mut self, ifindex: u32, address: IpAddr) -> Result<(), Error> {
+        let mut message = request(ifindex, address, 32);
+        message.header.scope = AddressScope::Host;
+        self.change(RouteNetlinkMessage::NewAddress(message), CREATE)
+            .map_err(|failure| {
+                failure.during(
+                    "add",
+                    format!("address {address} to {}", self.describe(ifindex)),
+                )
+            })
+    }
+
+    pub fn delete_address(&mut self, entry: &InterfaceAddress) -> Result<(), Error> {
+        let (ifindex, address) = (entry.ifindex, entry.address);
+        let message = request(ifindex, address, entry.prefix_length);
+        self.change(RouteNetlinkMessage::DelAddress(message), 0)
+            .map_err(|failure| {
+                failure.during(
+                    "delete",
+                    format!("address {address} of {}", self.describe(ifindex)),
                 )
             })
     }
@@ -156,6 +187,7 @@ mod tests {
                 is_tentative: false,
                 is_duplicate: false,
                 is_permanent: true,
+                is_hidden: false,
             }
         );
     }
