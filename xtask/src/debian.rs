@@ -1,10 +1,15 @@
 //! Root file systems for containers and for Debian hosts with systemd. Each is built once, in `target/debian`.
 
-use std::{fs, path::PathBuf, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::{Context as _, Result, ensure};
 
 use crate::{
+    files,
     packages::{self, Install},
     process, workspace,
 };
@@ -57,6 +62,28 @@ pub(crate) fn release(word: &str) -> Result<&'static str, String> {
     known
         .map(|(release, _, _)| release)
         .ok_or_else(|| format!("expected one of {releases}"))
+}
+
+/// A folder that has at least `dockerd`.
+pub(crate) fn docker_programs(word: &str) -> Result<PathBuf, &'static str> {
+    let folder = Some(PathBuf::from(word)).filter(|it| it.join("dockerd").is_file());
+    folder.ok_or("the folder has no file named dockerd")
+}
+
+/// A copy of a host's directory, with the programs of a folder in place of its own.
+pub(crate) fn with_programs(tree: &Path, programs: &Path) -> Result<PathBuf> {
+    let copy = workspace::target_dir("debian").join("other-docker");
+    files::remove_directory(&copy)?;
+    let mut command = Command::new("cp");
+    command.args(["--archive", "--link"]).args([tree, &copy]);
+    process::output(command)?;
+    for directory in ["usr/bin", "usr/sbin"] {
+        let mut command = Command::new("cp");
+        command.args(["--recursive", "--dereference", "--remove-destination"]);
+        command.args([programs.join("."), copy.join(directory)]);
+        process::output(command)?;
+    }
+    Ok(copy)
 }
 
 /// Makes files with mmdebstrap, which it may install.

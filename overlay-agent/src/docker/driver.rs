@@ -38,7 +38,7 @@ use super::{
     addresses::{Offers, Restarts},
     containers::{
         detours,
-        moves::Move,
+        moves::{self, Move},
         networks::Networks,
         policies::{self, Labelled},
         starting::Starting,
@@ -313,7 +313,7 @@ impl DockerDriver {
     }
 
     async fn connect(&self, call: Join) -> Result<Joined, ApiError> {
-        self.plane().await?;
+        let plane = self.plane().await?;
         let record = self.records.endpoints.get(&call.id);
         let record = record.ok_or_else(|| ApiError::not_found("endpoint not found"))?;
         let network = match self.scope {
@@ -341,6 +341,9 @@ impl DockerDriver {
             if let Err(error) = starting.apply(self, &call.network, &call.id).await {
                 debug!(%error, "the container gets its names and rules when it runs");
             }
+        } else if !namespace.exists() {
+            // Up to Docker 27, the order of a container's networks is only known once it runs.
+            plane.shared.names.hold_queries(&call.id);
         }
         let interface = temporary_interface(&call.id);
         let moved = Move {
@@ -511,6 +514,7 @@ impl Driver for DockerDriver {
     }
 
     async fn describe_endpoint(self: Arc<Self>, call: EndpointCall) {
+        moves::finish_before_start(&self, &call.id).await;
         let Some((namespace, networks)) = self.closing.lock().get(&call.id).cloned() else {
             return;
         };

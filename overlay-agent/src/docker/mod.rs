@@ -138,8 +138,6 @@ fn start(listener: UnixListener, agent: Arc<Agent>, records: Arc<Records>, tasks
             "Docker nodes",
             swarm::membership::run(Arc::clone(&driver), invited),
         );
-        let liveness = swarm::liveness::run(Arc::clone(&driver.agent));
-        tasks.spawn("Docker liveness", liveness);
     }
     tasks.spawn("Docker events", events::run(driver));
 }

@@ -6,6 +6,7 @@ mod bridge;
 mod cluster;
 mod datapath;
 mod encryption;
+pub(crate) mod engine;
 mod host;
 mod interface_counters;
 mod names;
@@ -53,6 +54,7 @@ pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
         };
         checks.push(host::data_directory(&agent.settings.data_dir));
         checks.extend(missing_plugin(&agent.settings.docker).await);
+        checks.extend(engine::check(&agent.settings.docker).await);
         checks.extend(integrations(agent));
         return Ok(checks);
     };
@@ -68,6 +70,7 @@ pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
         of_cluster.extend(problems::paths(&tested));
         of_cluster.extend(cluster::findings(&report));
     }
+    checks.extend(engine::check(&agent.settings.docker).await);
     checks.extend(integrations(agent));
     checks.extend(of_cluster);
     Ok(checks)

@@ -59,6 +59,8 @@ fn ensure_bridge(socket: &mut Socket, number: u16) -> Result<Link, Error> {
     if bridge.mac != Some(mac::bridge(number)) {
         socket.set_mac(bridge.ifindex, mac::bridge(number))?;
     }
+    // Otherwise Docker waits for each new port to forward, and 28.0 refuses the container.
+    socket.enable_stp(bridge.ifindex)?;
     if port.port_of.is_none() {
         socket.add_to_bridge(port.ifindex, &bridge)?;
     }

@@ -180,6 +180,10 @@ async fn start_swarm(
     let (lifecycle, mut failures) = Lifecycle::new(settings.clone(), swarm, planes, reports);
     let lifecycle = Arc::new(lifecycle);
     // Before the first request: the new agent continues where the last one stopped.
+    if let Some(key) = crate::swarm::stored_key::get() {
+        // The next step reports it if the files stay locked.
+        drop(lifecycle.disk().unlock(&key));
+    }
     lifecycle.try_resume().await;
     let (running, stopping) = (Arc::clone(&lifecycle), Arc::clone(&lifecycle));
     tasks.spawn("swarm lifecycle", async move { running.run().await });

@@ -11,7 +11,10 @@ use overlay_config::Settings;
 use overlay_docker::{DRIVER, is_our_driver};
 use serde_json::{Value, json};
 
-use crate::agent::docker::records::{plugin_marker, write_plugin_marker};
+use crate::{
+    agent::docker::records::{plugin_marker, write_plugin_marker},
+    doctor::engine::check_engine,
+};
 
 const CONFIG: &str = include_str!("../../package/docker-link/config.json");
 
@@ -26,6 +29,9 @@ pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
     run("systemctl", &["cat", UNIT])
         .context("the agent must be a systemd service; install the package")?;
     let docker = |arguments: &[&str]| docker(settings, arguments);
+    if let Err(refusal) = check_engine(&docker(&["version", "--format={{.Server.Version}}"])?) {
+        bail!("{}; {}", refusal.error, refusal.help.unwrap_or_default());
+    }
     let name = format!("{DRIVER}:latest");
     let mut config: Value = serde_json::from_str(CONFIG)?;
     if let Some(entrypoint) = config["entrypoint"].as_array_mut() {

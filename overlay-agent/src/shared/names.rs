@@ -1,13 +1,19 @@
 //! The DNS zone of this node's containers, and the state of the server.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::AtomicBool},
+    time::{Duration, Instant},
 };
 
 use overlay_dns::{Counters, Endpoint, ListenerErrors, Origin, Servers, Zone};
 use overlay_model::{Claim, ClusterView, DnsCounts, NodeId, Place, ServiceId, Vni};
+use parking_lot::Mutex;
 use tokio::sync::watch;
+
+/// After this time, an endpoint's queries no longer wait for Docker to describe its container.
+const HOLD_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(crate) struct Names {
@@ -20,6 +26,10 @@ pub(crate) struct Names {
     pub(crate) counters: Arc<Counters>,
     /// The upstream servers, once the server runs.
     pub(crate) servers: OnceLock<Servers>,
+    /// Whether the server also listens inside containers.
+    pub(crate) has_loopback: AtomicBool,
+    /// Since when the queries of endpoints are held, by their identifiers.
+    held: Mutex<BTreeMap<String, Instant>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -41,6 +51,8 @@ impl Default for Names {
             inside: watch::channel(ListenerErrors::default()).0,
             counters: Arc::default(),
             servers: OnceLock::new(),
+            has_loopback: AtomicBool::default(),
+            held: Mutex::default(),
         }
     }
 }
@@ -48,6 +60,26 @@ impl Default for Names {
 impl Names {
     pub(crate) fn start_answering(&self) {
         self.is_ready.send_replace(true);
+    }
+
+    /// Lets a new endpoint's queries wait until the order of its container's networks is known.
+    pub(crate) fn hold_queries(&self, endpoint: &str) {
+        let mut held = self.held.lock();
+        held.retain(|_, since| since.elapsed() < HOLD_TIME);
+        held.insert(endpoint.to_owned(), Instant::now());
+    }
+
+    pub(crate) fn release_queries(&self, endpoint: &str) {
+        if self.held.lock().remove(endpoint).is_some() {
+            self.zone.send_modify(|_unchanged| ());
+        }
+    }
+
+    pub(crate) fn holds_queries(&self, endpoint: &str) -> bool {
+        self.held
+            .lock()
+            .get(endpoint)
+            .is_some_and(|since| since.elapsed() < HOLD_TIME)
     }
 
     /// Applies the managers' view.

@@ -112,14 +112,6 @@ impl Handle {
             .await
     }
 
-    /// Reports whether this host's Docker has stopped answering.
-    pub(crate) fn report_docker(&self, is_down: bool) {
-        let event = SwarmEvent::DockerDown(is_down);
-        if self.swarm_events.send(event).is_err() {
-            tracing::trace!("Docker's state dropped: the swarm controller has stopped");
-        }
-    }
-
     /// Takes [`Self::drain`] back.
     pub(crate) fn resume(&self, endpoint: String) {
         if self

@@ -27,6 +27,7 @@ pub(crate) mod questions;
 mod relay;
 mod remote_claims;
 mod startup;
+pub(crate) mod stored_key;
 pub(crate) mod task_failures;
 mod tasks;
 mod watcher;

@@ -21,8 +21,6 @@ pub(super) struct Tasks {
     /// Endpoints that are about to be detached.
     draining: BTreeSet<String>,
     is_node_draining: bool,
-    /// Whether this host's Docker has stopped answering.
-    is_docker_down: bool,
 }
 
 impl Tasks {
@@ -92,32 +90,19 @@ impl Tasks {
             member.is_some_and(|member| member.availability == Availability::Drain);
     }
 
-    /// Returns whether that is news.
-    pub(super) fn set_docker_down(&mut self, is_down: bool) -> bool {
-        std::mem::replace(&mut self.is_docker_down, is_down) != is_down
-    }
-
     /// The task state to announce for an endpoint; `None` if it is not a task.
-    ///
-    /// Docker Swarm is about to replace the tasks of a host whose Docker is down. As with its own driver, the other nodes
-    /// stop using them, and this one goes on.
     pub(super) fn claim(&self, endpoint: &Attachment, view: &ClusterView) -> Option<TaskClaim> {
-        let mut task = self.state(endpoint, view)?;
-        let service = view.services.get(&task.service);
-        if self.is_docker_down && service.is_some_and(|it| it.is_of_docker()) {
-            task.state = TaskState::Draining;
-        }
-        Some(task)
-    }
-
-    fn state(&self, endpoint: &Attachment, view: &ClusterView) -> Option<TaskClaim> {
         let service = endpoint.service?;
         let known = view.services.get(&service);
         let is_checked = known.is_some_and(|service| service.health.is_some());
         let reported = self.reported.get(&endpoint.id);
         let unready = reported.filter(|state| **state != TaskState::Running);
         let is_ending = known.is_some_and(|service| service.is_ending(&endpoint.name));
-        let state = if is_ending || self.is_node_draining || self.draining.contains(&endpoint.id) {
+        // Docker's last draining tasks still get traffic, so only healthy ones may drain.
+        let may_drain = unready.is_none() || known.is_none_or(|it| !it.is_of_docker());
+        let state = if may_drain
+            && (is_ending || self.is_node_draining || self.draining.contains(&endpoint.id))
+        {
             TaskState::Draining
         } else if let Some(state) = unready {
             *state
@@ -137,7 +122,7 @@ impl Tasks {
         cluster: &mut Cluster,
     ) {
         for endpoint in endpoints {
-            let claim = self.state(endpoint, cluster.view());
+            let claim = self.claim(endpoint, cluster.view());
             let task = claim.and_then(|claim| OwnTask::of(endpoint, claim.state));
             for place in claimed_places(endpoint) {
                 cluster.set_own_task(place, task);

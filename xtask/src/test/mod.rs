@@ -11,10 +11,15 @@ mod suite;
 mod traefik;
 mod upgrade;
 
-use std::{collections::BTreeSet, env, path::Path, process::ExitCode};
+use std::{
+    collections::BTreeSet,
+    env,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
 use anyhow::{Context as _, Result, ensure};
-use overlay_tests::{binaries, promtool, resolvers, session};
+use overlay_tests::{binaries, debian::DOCKER_TREE, promtool, resolvers, session};
 
 use self::{
     record::Records,
@@ -81,6 +86,10 @@ pub(crate) struct Options {
     /// For `engines` and `stacks`: the release of Debian whose Docker is tested: sid (or 28), trixie (26) or bookworm (20)
     #[arg(long, value_name = "RELEASE", default_value = debian::DEFAULT_RELEASE, value_parser = debian::release)]
     docker: &'static str,
+
+    /// Test the Docker in this folder: its programs, such as dockerd, containerd and runc, replace Debian's
+    #[arg(long, value_name = "FOLDER", value_parser = debian::docker_programs)]
+    docker_programs: Option<PathBuf>,
 
     /// For `upgrade` and `package`: the release to upgrade from
     #[arg(long, value_name = "COMMIT", default_value = upgrade::LATEST)]
@@ -175,6 +184,15 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     for suite in &suites {
         let prepared = suite.prepare(&settings, &mut needs);
         prepared.with_context(|| format!("could not prepare the suite {suite}"))?;
+    }
+    if let Some(programs) = &options.docker_programs {
+        let tree = needs
+            .files
+            .iter_mut()
+            .rfind(|(name, _)| *name == DOCKER_TREE);
+        let (_, tree) =
+            tree.context("--docker-programs needs a suite that runs Docker, such as engines")?;
+        *tree = debian::with_programs(tree, programs)?;
     }
     let mut command = nextest::command(&program, &targets, &filterset(&suites, options));
     command

@@ -4,12 +4,13 @@ use std::{
     io, iter,
     net::{IpAddr, SocketAddr},
     sync::Arc,
+    time::Duration,
 };
 
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use overlay_model::{ForeignNetwork, NamespaceId, Vni, chain};
 use rand::seq::SliceRandom as _;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 use tracing::debug;
 
 use super::{
@@ -44,6 +45,9 @@ const CONNECTIONS: Limits = Limits {
     guaranteed: 64,
 };
 
+/// How long a query waits for the order of its client's networks. Resolvers give up after 5 s.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// Where a query comes from.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Source {
@@ -63,6 +67,11 @@ impl Source {
 pub trait DnsClients: std::fmt::Debug + Send + Sync + 'static {
     /// The container that sends from there; `None` if no container does.
     fn client_at(&self, source: Source) -> Option<DnsClient>;
+
+    /// Whether the order of a client's networks is still unknown. The zone's channel announces the end of that.
+    fn lacks_order(&self, _client: &DnsClient) -> bool {
+        false
+    }
 
     /// Removes the addresses of a network that rules keep a client from reaching.
     fn retain_reachable(&self, _client: &DnsClient, _vni: Vni, _addresses: &mut Vec<IpAddr>) {}
@@ -95,6 +104,8 @@ pub(super) struct ForwardRequest {
     rivals: usize,
     /// The service with a live task that the zone has under the name.
     service: Option<Arc<str>>,
+    /// Whether it must be looked up again when the order of the client's networks is known.
+    is_held: bool,
     question: Question,
     limit: u16,
 }
@@ -163,9 +174,20 @@ impl Responder {
                 return Step::Nothing;
             }
         };
+        self.look_up(query, message, source, transport)
+    }
+
+    fn look_up(
+        &self,
+        query: ParsedQuery,
+        message: &[u8],
+        source: Source,
+        transport: Transport,
+    ) -> Step {
         let Some(client) = self.clients.client_at(source) else {
             return self.refuse(&query).map_or(Step::Nothing, Step::Reply);
         };
+        let is_held = self.clients.lacks_order(&client);
         let zone = Arc::clone(&self.zone.borrow());
         let reachable = |vni, addresses: &mut Vec<IpAddr>| {
             self.clients.retain_reachable(&client, vni, addresses);
@@ -178,7 +200,7 @@ impl Responder {
         };
         let rivals = rivals(&zone, &client, name);
         match resolution {
-            Resolution::Local(answer) if rivals == 0 => {
+            Resolution::Local(answer) if rivals == 0 && !is_held => {
                 let reply = self.answer(&query, answer, limit);
                 reply.map_or(Step::Nothing, Step::Reply)
             }
@@ -195,6 +217,7 @@ impl Responder {
                     query,
                     source,
                     client,
+                    is_held: is_held && matches!(resolution, Resolution::Local(_)),
                     resolution,
                     rivals,
                     limit,
@@ -225,11 +248,36 @@ impl Responder {
     }
 
     /// Forwards a query to other resolvers and returns the reply for the client.
-    pub(super) async fn forward(&self, request: ForwardRequest) -> Option<Vec<u8>> {
+    pub(super) async fn forward(&self, mut request: ForwardRequest) -> Option<Vec<u8>> {
         let Some(_permit) = self.waiting.admit(request.source) else {
             self.counters.overrun.add();
             return request.query.failure();
         };
+        if request.is_held {
+            let mut changes = self.zone.clone();
+            let known = async {
+                while self.clients.lacks_order(&request.client) && changes.changed().await.is_ok() {
+                }
+            };
+            if timeout(ORDER_TIMEOUT, known).await.is_err() {
+                debug!("answering a container whose networks Docker has not listed yet");
+            }
+            let transport = if request.question.is_tcp {
+                Transport::Tcp
+            } else {
+                Transport::Udp
+            };
+            request = match self.look_up(
+                request.query,
+                &request.question.message,
+                request.source,
+                transport,
+            ) {
+                Step::Nothing => return None,
+                Step::Reply(reply) => return Some(reply),
+                Step::Forward(request) => *request,
+            };
+        }
         self.resolve(&request).await.unwrap_or_else(|error| {
             debug!(
                 error = chain(&error),

@@ -39,81 +39,6 @@ pub struct ClusterService {
 }
 
 impl ClusterService {
-    /// The label of a service that Docker's swarm has: Docker's identifier.
-    pub const OF_DOCKER: &str = "overlay.docker";
-
-    /// The label with virtual addresses that somebody else has chosen, separated by commas: the managers of Docker's swarm.
-    pub const ADDRESSES: &str = "overlay.docker.addresses";
-
-    /// The label with which the managers reserve no virtual addresses of their own: Docker may give those to tasks.
-    pub const ONLY_CHOSEN: &str = "overlay.docker.addresses-only";
-
-    /// The label with the other names of a service of Docker's swarm, by VNI: `4096=web www;4097=web`.
-    pub const ALIASES: &str = "overlay.docker.aliases";
-
-    /// The label that is `true` while Docker's managers know of no running task.
-    pub const IDLE: &str = "overlay.docker.idle";
-
-    /// The label that it has while its running tasks may have other networks than the service. It lists the ports at which Docker's
-    /// routing mesh reaches them, as [`Self::YIELDED`] does.
-    pub const MOVING: &str = "overlay.docker.moving";
-
-    /// The label with the ports whose new clients are left to Docker's routing mesh, because only that reaches all tasks:
-    /// `8080/tcp,53/udp`. A range has its first port.
-    pub const YIELDED: &str = "overlay.docker.yielded";
-
-    /// The label with the tasks that Docker's managers have decided to end and that still run, separated by commas.
-    pub const ENDING: &str = "overlay.docker.ending";
-
-    /// The value of the label [`Self::ALIASES`]. Aliases with its separators are left out: no resolver asks for those.
-    pub fn aliases_label(aliases: &BTreeMap<Vni, Vec<String>>) -> String {
-        let of_network = |(vni, aliases): (&Vni, &Vec<String>)| {
-            let aliases = aliases.iter().map(String::as_str);
-            let aliases: Vec<&str> = aliases.filter(|it| !it.contains([' ', ';'])).collect();
-            (!aliases.is_empty()).then(|| format!("{vni}={}", aliases.join(" ")))
-        };
-        let networks: Vec<String> = aliases.iter().filter_map(of_network).collect();
-        networks.join(";")
-    }
-
-    /// Its other names in a network.
-    pub fn aliases(&self, vni: Vni) -> impl Iterator<Item = &str> {
-        let label = self.labels.get(Self::ALIASES).map_or("", String::as_str);
-        let key = format!("{vni}=");
-        let found = label.split(';').find_map(|part| part.strip_prefix(&key));
-        found.unwrap_or_default().split_whitespace()
-    }
-
-    /// See [`Self::IDLE`].
-    pub fn is_idle(&self) -> bool {
-        self.labels.get(Self::IDLE).is_some_and(|it| it == "true")
-    }
-
-    /// See [`Self::MOVING`].
-    pub fn is_moving(&self) -> bool {
-        self.labels.contains_key(Self::MOVING)
-    }
-
-    /// The value of the labels [`Self::MOVING`] and [`Self::YIELDED`].
-    pub fn ports_label(ports: impl Iterator<Item = PublishedPort>) -> String {
-        let ports = ports.map(|port| format!("{}/{}", port.published, port.protocol));
-        ports.collect::<Vec<_>>().join(",")
-    }
-
-    /// Whether a node leaves a port to Docker's routing mesh. One that knows no running task of a moving service does not
-    /// wait for [`Self::YIELDED`]: Docker may know one.
-    pub fn yields(&self, port: &PublishedPort, has_running_task: bool) -> bool {
-        let name = if has_running_task {
-            Self::YIELDED
-        } else {
-            Self::MOVING
-        };
-        self.labels.get(name).is_some_and(|label| {
-            let port = Self::ports_label([port.clone()].into_iter());
-            label.split(',').any(|other| other == port)
-        })
-    }
-
     /// The option for direct server return: nodes with tasks answer clients themselves.
     pub const DSR: &str = "dsr";
 
@@ -159,55 +84,6 @@ impl ClusterService {
         let value = self.options.get(Self::BALANCE);
         let parsed = value.and_then(|value| Balance::parse(value));
         parsed.unwrap_or_default()
-    }
-
-    /// Whether Docker's swarm has it.
-    pub fn is_of_docker(&self) -> bool {
-        self.labels.contains_key(Self::OF_DOCKER)
-    }
-
-    /// The items of a label, which are separated by commas.
-    pub fn listed<'a>(&'a self, label: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-        let items = self.labels.get(label).map_or("", String::as_str);
-        items.split(',').filter(|item| !item.is_empty())
-    }
-
-    /// The identifiers in the label [`Self::ENDING`].
-    pub fn ending_tasks(&self) -> impl Iterator<Item = &str> {
-        self.listed(Self::ENDING)
-    }
-
-    /// Whether Docker's managers have decided to end the task whose container has this name: `SERVICE.SLOT.TASK`.
-    pub fn is_ending(&self, container: &str) -> bool {
-        let task = container.rsplit_once('.').map(|(_, task)| task);
-        self.ending_tasks().any(|ending| Some(ending) == task)
-    }
-
-    /// The addresses of the label [`Self::ADDRESSES`]; `None` without that label.
-    pub fn chosen_addresses(labels: &BTreeMap<String, String>) -> Option<Vec<IpAddr>> {
-        let chosen = labels.get(Self::ADDRESSES)?.split(',');
-        Some(chosen.filter_map(|address| address.parse().ok()).collect())
-    }
-
-    /// The service with the addresses of that label instead of the managers', in the networks where it has one. Fixed
-    /// addresses stay. `subnets` are those of a network.
-    #[must_use]
-    pub fn with_chosen_addresses(&self, subnets: impl Fn(Vni) -> Vec<IpNet>) -> Option<Self> {
-        let chosen = Self::chosen_addresses(&self.labels)?;
-        let fixed = self.fixed_vips();
-        let mut service = self.clone();
-        for (vni, addresses) in &mut service.networks {
-            let subnets = subnets(*vni);
-            let is_there = |address: &&IpAddr| subnets.iter().any(|net| net.contains(*address));
-            let mut there: Vec<IpAddr> = chosen.iter().filter(is_there).copied().collect();
-            if !there.is_empty() {
-                there.extend(fixed.iter().filter(is_there));
-                there.sort_unstable();
-                there.dedup();
-                *addresses = there;
-            }
-        }
-        Some(service)
     }
 }
 

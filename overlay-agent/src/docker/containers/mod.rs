@@ -387,6 +387,11 @@ impl<'a> Containers<'a> {
         let may_lack_ports =
             container.endpoints.len() == all.len() || self.lacks_endpoint(&container);
         let networks = Networks::of(driver, engine, &all).await;
+        if !self.known.contains_key(&container.id) {
+            // Names must not lead to a task before its health is known. Failures recur below.
+            self.report(&container);
+            self.assign(&container).await;
+        }
         for endpoint in &container.endpoints {
             let names = Amendment::Names {
                 name: container.name.clone(),
@@ -408,6 +413,11 @@ impl<'a> Containers<'a> {
             }
         }
         self.report(&container);
+        if let Ok(plane) = driver.agent.plane() {
+            for endpoint in &container.endpoints {
+                plane.shared.names.release_queries(&endpoint.id);
+            }
+        }
         let is_due = !self.known.contains_key(&container.id) || self.has_problems(&container.id);
         let endpoints = self.attachments(&container);
         if !endpoints.is_empty() {

@@ -1,7 +1,11 @@
-//! Docker moves an interface into its container after the driver's last call, and soon starts the container. Up to 26 it
-//! even makes the container's namespace only then. So this finishes the interface as soon as it has arrived.
+//! Finishes an interface that Docker has moved into its container. From 28 on, Docker calls the driver once more before it starts the
+//! container. Earlier versions do not, so the agent also watches for the interface.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use overlay_api::{ApiError, ErrorKind};
 use overlay_model::SHORT_ID;
@@ -16,6 +20,7 @@ use crate::{
     docker::driver::DockerDriver,
     owner::Amendment,
     problems::{Kind, Problem},
+    upkeep::dns::listens_in,
 };
 
 /// Time between two checks while Docker is expected to move it, and afterwards.
@@ -23,6 +28,9 @@ const INTERVALS: (Duration, Duration) = (Duration::from_millis(3), Duration::fro
 
 /// How long Docker is expected to take, and when it is a problem that it has not.
 const TIMES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_mins(1));
+
+/// How long a start waits for the DNS server's sockets in the container.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An interface that Docker moves.
 #[derive(Clone, Debug)]
@@ -45,6 +53,36 @@ pub(in crate::docker) async fn configure(
                 None => return,
             },
             Some(_) = waiting.join_next() => {}
+        }
+    }
+}
+
+/// Does nothing if the interface has not arrived yet. [`configure`] reports failures.
+pub(in crate::docker) async fn finish_before_start(driver: &DockerDriver, id: &str) {
+    let endpoint = || {
+        driver
+            .agent
+            .plane()
+            .ok()?
+            .shared
+            .directory()
+            .get(id)
+            .cloned()
+    };
+    if let Some(waiting) = endpoint().filter(|it| it.cookie.is_none() && it.netns.exists()) {
+        let moved = Amendment::Moved(waiting.netns.clone());
+        drop(driver.agent.amend(id.to_owned(), moved).await);
+    }
+    let (began, has_server) = (
+        Instant::now(),
+        driver
+            .agent
+            .plane()
+            .is_ok_and(|it| it.shared.names.has_loopback.load(Ordering::Relaxed)),
+    );
+    if let Some(cookie) = endpoint().and_then(|it| it.cookie).filter(|_| has_server) {
+        while !listens_in(cookie) && began.elapsed() < LISTEN_TIMEOUT {
+            sleep(INTERVALS.0).await;
         }
     }
 }

@@ -6,12 +6,10 @@
 //! | `networks` | networks |
 //! | `services` | services, and the tasks that are about to end |
 //! | `copier` | which manager copies networks and services |
-//! | `liveness` | whether it answers on this host |
 
 mod copier;
 mod failed_starts;
 pub(super) mod joining;
-pub(super) mod liveness;
 pub(super) mod membership;
 mod networks;
 mod replacement;

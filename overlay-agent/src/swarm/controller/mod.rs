@@ -77,8 +77,6 @@ pub(crate) enum SwarmEvent {
     Drain(Vec<String>, oneshot::Sender<Result<(), ApiError>>),
     /// This endpoint stays after all.
     Resume(String),
-    /// Whether this host's Docker has stopped answering.
-    DockerDown(bool),
     Attached(Arc<Attachment>),
     Detached(Arc<Attachment>),
     /// An endpoint is to be attached to the network of this name, by itself or as a task of a service.
@@ -316,11 +314,6 @@ impl<L: Leases> Controller<L> {
             SwarmEvent::Resume(endpoint) => {
                 self.endpoints.touch(&endpoint);
                 self.tasks.resume(&endpoint);
-            }
-            SwarmEvent::DockerDown(is_down) => {
-                if self.tasks.set_docker_down(is_down) {
-                    self.endpoints.touch_all();
-                }
             }
             SwarmEvent::Claims(mut claims) => {
                 self.paused.hold(&mut claims, &self.cluster);

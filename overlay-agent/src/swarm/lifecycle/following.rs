@@ -110,7 +110,9 @@ impl Lifecycle {
     /// Docker's API has named this host's node ID. Resumes a membership that has waited for that.
     pub(crate) async fn confirm(&self, id: &str) {
         let before = self.confirmed.lock().replace(id.to_owned());
-        if before.as_deref() != Some(id) && self.access().is_err() && self.disk().has_node() {
+        // Another failure would close the DNS server's sockets, just before Docker's key arrives.
+        let may_resume = self.disk().has_node() && !self.disk().is_locked();
+        if before.as_deref() != Some(id) && self.access().is_err() && may_resume {
             self.try_resume().await;
         }
     }

@@ -21,6 +21,15 @@ impl DnsClients for Containers {
         }
     }
 
+    fn lacks_order(&self, client: &DnsClient) -> bool {
+        client.is_dockers
+            && self
+                .0
+                .directory()
+                .all_of_namespace(client.namespace)
+                .any(|it| self.0.names.holds_queries(&it.id))
+    }
+
     fn retain_reachable(&self, client: &DnsClient, vni: Vni, addresses: &mut Vec<IpAddr>) {
         let (zone, directory) = (self.0.names.zone(), self.0.directory());
         let mut endpoints = directory.all_of_namespace(client.namespace);

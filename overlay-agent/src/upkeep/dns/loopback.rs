@@ -7,15 +7,16 @@
 use std::{
     collections::BTreeMap,
     io,
-    net::UdpSocket,
+    net::{SocketAddr, UdpSocket},
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use overlay_datapath::bpf::DnsWantedEvents;
 use overlay_dns::{Responder, Sockets, serve_loopback};
+use overlay_kernel::netlink::SocketDiagnosis;
 use overlay_model::{Attachment, NamespaceId, chain};
 use socket2::{Domain, Socket, Type};
 use tokio::{
@@ -28,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::{clients::Containers, stored::Listener};
-use crate::owner::EndpointChange;
+use crate::{owner::EndpointChange, plumbing::DNS_PORT};
 
 /// Time between two looks whether anything else still keeps a namespace. Its endpoints outlive it by that much.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
@@ -70,10 +71,10 @@ pub(super) async fn run(
         tasks: JoinSet::new(),
     };
     let present = shared.directory().list();
-    let has_sockets = |cookie| matches!(Listener::Loopback(cookie).stored(), Ok(Some(_)));
+    shared.names.has_loopback.store(true, Ordering::Relaxed);
     for endpoint in present
         .iter()
-        .filter(|it| it.is_dockers || it.cookie.is_some_and(has_sockets))
+        .filter(|it| it.is_dockers || it.cookie.is_some_and(listens_in))
     {
         servers.start(endpoint);
     }
@@ -89,6 +90,11 @@ pub(super) async fn run(
         }
         consume_budget().await;
     }
+}
+
+/// Whether the server has sockets in the namespace with this cookie.
+pub(crate) fn listens_in(cookie: u64) -> bool {
+    Listener::Loopback(cookie).is_stored()
 }
 
 impl Servers {
@@ -243,5 +249,18 @@ fn bind() -> io::Result<Sockets> {
     };
     let tcp = bound(Type::STREAM)?;
     tcp.listen(BACKLOG)?;
-    Ok((UdpSocket::from(bound(Type::DGRAM)?), tcp.into()))
+    let udp = UdpSocket::from(bound(Type::DGRAM)?);
+    take_clients();
+    Ok((udp, tcp.into()))
+}
+
+/// A socket stays with the resolver that it was connected to, and nginx keeps its own until it fails.
+fn take_clients() {
+    let dockers = SocketAddr::new(SocketAddr::from(DnsWantedEvents::SERVER).ip(), DNS_PORT);
+    if let Err(error) = SocketDiagnosis::open().and_then(|mut it| it.end_udp_to(dockers)) {
+        warn!(
+            error = chain(&error),
+            "a program in a container stays connected to Docker's resolver; reload it if it finds no services"
+        );
+    }
 }

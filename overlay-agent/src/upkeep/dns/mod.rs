@@ -24,6 +24,7 @@ pub(crate) use clients::inside as client_inside;
 use futures_util::FutureExt as _;
 use leftovers::remove_leftovers;
 pub(super) use loopback::Inputs as LoopbackInputs;
+pub(crate) use loopback::listens_in;
 use overlay_dns::{Endpoint, NetworkFacts, Responder, Servers, serve};
 use overlay_model::{Attachment, Desired, Place, Vni};
 use stored::Listener;
@@ -159,8 +160,8 @@ pub(crate) async fn sync_static_zone(
 fn update(names: &Names, attachment: &Attachment, is_here: bool) {
     for address in attachment.addresses() {
         let vni = attachment.vni;
-        let endpoint = is_here
-            .then(|| Endpoint::new(&attachment.name, &attachment.id, &attachment.aliases, None));
+        let endpoint =
+            is_here.then(|| Endpoint::new(&attachment.name, &attachment.id, &attachment.aliases));
         names.set_local(Place { vni, address }, endpoint);
     }
 }

@@ -43,6 +43,12 @@ impl Listener {
         Ok(both)
     }
 
+    pub(super) fn is_stored(self) -> bool {
+        self.names()
+            .iter()
+            .all(|name| matches!(store::get(name), Ok(Some(_))))
+    }
+
     pub(super) fn store(self, sockets: Sockets) -> io::Result<Sockets> {
         let [udp, tcp] = self.names();
         store::put(&udp, &sockets.0)?;

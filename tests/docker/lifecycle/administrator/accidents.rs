@@ -22,6 +22,8 @@ const SIGNAL_DOCKER: &str = "systemctl kill --kill-who=main docker --signal";
 /// Longer than our nodes take to give a host up, and shorter than Docker's.
 const CUT: Duration = Duration::from_secs(4);
 
+const PORT_CUT: Duration = Duration::from_secs(35);
+
 /// Opens connections to the virtual IP, and uses them when `/tmp/back` exists.
 const HOLD_CONNECTIONS: &str = "rm -f /tmp/back; open=()
     for _ in {1..12}; do exec {fd}<>/dev/tcp/ours/80; open+=($fd); done
@@ -146,6 +148,26 @@ impl Administrator {
             plug("master switch");
             scene.sh(client, &inside("touch /tmp/back"));
         });
+    }
+
+    pub(super) fn cut_port(&self, host: usize, port: u16) {
+        let nft = |script: &str| self.scene.client().exec("nft", &[script]).expect("rules");
+        let address = self.scene.0.address(host);
+        let rules = ["saddr", "daddr"].map(|side| {
+            ["sport", "dport"]
+                .map(|end| {
+                    format!("ip {side} {address} meta l4proto {{ tcp, udp }} th {end} {port} drop;")
+                })
+                .concat()
+        });
+        for name in self.roles.members().into_iter().map(|it| NAMES[it]) {
+            nft(&format!(
+                "table netdev cut {{ chain {name} {{ type filter hook ingress device to-{name} priority 0; {} }}; }}",
+                rules.concat()
+            ));
+        }
+        interrupt::pause(PORT_CUT).expect("no interruption");
+        nft("delete table netdev cut");
     }
 
     /// The other workers reach the new task.

@@ -6,6 +6,9 @@ use rand::{SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 
 pub(super) const HOSTS: usize = 3;
 
+/// Those of Docker's managers and gossip, and of ours.
+pub(super) const PORTS: [u16; 4] = [2377, 7946, 2378, 7947];
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Role {
     Manager,
@@ -46,6 +49,8 @@ pub(super) enum Step {
     Rotate(Secret),
     /// The host has no link for four seconds.
     CutLink(usize),
+    /// Packets of this port vanish on their way to and from the host, for longer than any heartbeat may be missed.
+    CutPort(usize, u16),
     /// Docker replaces a task of this worker while the agents of all managers are down.
     ReplaceTask(usize),
 }
@@ -105,6 +110,7 @@ impl Roles {
             | Step::Trial(..)
             | Step::Rotate(_)
             | Step::CutLink(_)
+            | Step::CutPort(..)
             | Step::ReplaceTask(_) => {}
         }
         self
@@ -153,6 +159,7 @@ impl Roles {
         }
         if members.contains(&host) && members.len() > 1 {
             steps.push(Step::CutLink(host));
+            steps.extend(PORTS.map(|port| Step::CutPort(host, port)));
         }
         if is_worker && self.with(&[Role::Worker]).len() > 1 {
             steps.push(Step::ReplaceTask(host));

@@ -12,10 +12,10 @@ use overlay_tests::interrupt;
 
 use crate::Scene;
 
-const LIMIT: Duration = Duration::from_mins(1);
+pub(super) const LIMIT: Duration = Duration::from_mins(1);
 
-/// After this time without Docker's driver, an administrator restarts Docker.
-const PATIENCE: Duration = Duration::from_secs(90);
+/// After this time without Docker's driver, a run is inconclusive.
+const PATIENCE: Duration = Duration::from_mins(3);
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -37,6 +37,7 @@ END"
 }
 
 /// A task, by its host.
+#[derive(PartialEq)]
 pub(super) struct Task {
     host: usize,
     pub(super) container: String,
@@ -77,13 +78,22 @@ pub(super) fn each_pair(scene: &Scene, tasks: &[Task], script: &str) -> Result<S
 
 pub(super) const REACHES: &str = "curl --silent --show-error --max-time 1 $address | grep -q $name";
 
-fn docker_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
-    each_pair(
-        scene,
-        &tasks(scene, hosts, &format!("{stack}_docker"))?,
-        REACHES,
-    )
-    .map(drop)
+/// Since when these tasks of Docker's driver are known to work.
+type Control = Option<(Instant, Vec<Task>)>;
+
+/// The time only starts anew if Docker has replaced its tasks, and so probably ours.
+fn ask_control(
+    scene: &Scene,
+    hosts: &[usize],
+    stack: &str,
+    control: &mut Control,
+) -> Result<Instant> {
+    let tasks = tasks(scene, hosts, &format!("{stack}_docker"))?;
+    control.take_if(|(_, known)| *known != tasks);
+    if control.is_none() {
+        each_pair(scene, &tasks, REACHES)?;
+    }
+    Ok(control.get_or_insert((Instant::now(), tasks)).0)
 }
 
 /// The tasks that answer what the rule forbids.
@@ -115,17 +125,17 @@ fn ours_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
     Ok(())
 }
 
-/// The containers of the stack `old` whose tasks Docker has given up.
+/// The node and the container of each task of the stack `old` that Docker has given up.
 fn given_up(scene: &Scene, manager: usize) -> Result<String> {
     scene.0[manager].sh(
         "tasks=$(docker service ps --quiet --filter desired-state=shutdown old_docker old_ours)
         for task in $tasks; do
-            docker inspect --format '{{with .Status.ContainerStatus}}{{.ContainerID}}{{end}}' $task || true
-        done | cut -c-12",
+            docker inspect --format '{{.NodeID}} {{with .Status.ContainerStatus}}{{.ContainerID}}{{end}}' $task || true
+        done",
     )
 }
 
-/// Those of the containers `given_up` that answer at a service's names or at its published port.
+/// The nodes of those tasks `given_up` that answer at a service's names or at its published port.
 fn given_up_answers(
     scene: &Scene,
     given_up: &str,
@@ -142,15 +152,15 @@ fn given_up_answers(
         let report = scene.port(host, 8080).request_concurrently(10, 1)?;
         write!(answers, "{:?}", report.answers())?;
     }
-    let given_up = given_up
-        .split_whitespace()
-        .filter(|it| answers.contains(it));
-    Ok(given_up.map(str::to_owned).collect())
+    let given_up = given_up.lines().filter_map(|line| line.split_once(' '));
+    let answering = given_up
+        .filter(|(_, container)| container.get(..12).is_some_and(|it| answers.contains(it)));
+    Ok(answering.map(|(node, _)| node.to_owned()).collect())
 }
 
 /// Both drivers are asked for tasks that were given up before, and ours last. So it has no less time than Docker's.
 pub(super) fn only_running_tasks_answer(scene: &Scene, manager: usize, hosts: &[usize]) {
-    let mut answers = Ok(Default::default());
+    let mut answers: Result<(BTreeSet<_>, _)> = Ok(Default::default());
     // Docker may still be replacing the tasks that ask.
     let is_known = || {
         answers = given_up(scene, manager).and_then(|given_up| {
@@ -162,43 +172,28 @@ pub(super) fn only_running_tasks_answer(scene: &Scene, manager: usize, hosts: &[
     interrupt::wait_until(PATIENCE, is_known).expect("no interruption");
     let (docker, ours) = answers.expect("answers");
     assert!(
-        ours.is_empty() || !docker.is_empty(),
-        "tasks answer that Docker has given up: {ours:?}\n{}",
+        ours.is_subset(&docker),
+        "tasks that Docker has given up answer on the nodes {ours:?}, and with its own driver on {docker:?}\n{}",
         state(scene, hosts)
     );
 }
 
 /// Returns by how much our driver was later, at most.
 pub(super) fn judge(scene: &Scene, hosts: &[usize], stacks: &[String]) -> Duration {
-    let mut pending: Vec<(&str, Option<Instant>)> =
-        stacks.iter().map(|it| (it.as_str(), None)).collect();
-    let (mut began, mut has_restarted, mut delay) = (Instant::now(), false, Duration::ZERO);
+    let mut pending: Vec<(&str, Control)> = stacks.iter().map(|it| (it.as_str(), None)).collect();
+    let (began, mut delay) = (Instant::now(), Duration::ZERO);
     while !pending.is_empty() {
-        pending.retain_mut(|(stack, since)| {
-            // Docker may have stopped the tasks of both drivers since its own worked.
-            let docker = match since {
-                Some(since) if since.elapsed() < LIMIT && *since > began => Ok(()),
-                Some(_) | None => docker_works(scene, hosts, stack),
-            };
-            since.take_if(|since| docker.is_err() || *since < began);
-            let asked = Instant::now();
+        pending.retain_mut(|(stack, control)| {
+            let docker = ask_control(scene, hosts, stack, control).map(|since| since.elapsed());
             let ours = ours_works(scene, hosts, stack);
-            if let Err(error) = docker {
-                if began.elapsed() > PATIENCE {
-                    assert!(
-                        !has_restarted,
-                        "Docker's driver fails {stack}: {error:#}\n{}",
-                        state(scene, hosts)
-                    );
-                    println!("note: Docker needs a restart for its own driver: {error:#}");
-                    for &host in hosts {
-                        scene.sh(host, "systemctl restart docker");
-                    }
-                    (began, has_restarted) = (Instant::now(), true);
-                }
+            let Ok(late) = docker else {
+                assert!(
+                    began.elapsed() < PATIENCE,
+                    "inconclusive: Docker's own driver fails {stack}: {docker:?}; ours: {ours:?}\n{}",
+                    state(scene, hosts)
+                );
                 return true;
-            }
-            let late = asked.duration_since(*since.get_or_insert(asked));
+            };
             delay = delay.max(late);
             assert!(
                 late <= LIMIT,
@@ -212,7 +207,7 @@ pub(super) fn judge(scene: &Scene, hosts: &[usize], stacks: &[String]) -> Durati
     delay
 }
 
-fn state(scene: &Scene, hosts: &[usize]) -> String {
+pub(super) fn state(scene: &Scene, hosts: &[usize]) -> String {
     let show = "exec 2>&1; set +e; hostname; docker node ls; docker service ps --no-trunc $(docker service ls --quiet)
         overlay node ls; overlay doctor | grep -v ✓; journalctl --no-pager --lines=60 --unit=overlay-agent";
     hosts

@@ -5,13 +5,14 @@
 mod accidents;
 mod history;
 mod judge;
+mod steady;
 
 use std::{fs, path::Path, process::Command, time::Instant};
 
 use overlay_tests::{debian::docker::INSTALL_PACKAGE, interrupt, process, setting::number};
 
 use self::{
-    history::{Data, Fault, HOSTS, Role, Roles, Secret, Step, generate},
+    history::{Data, Fault, HOSTS, PORTS, Role, Roles, Secret, Step, generate},
     judge::{RULE, deploy, judge, only_running_tasks_answer, open_tasks},
 };
 use crate::{A, AGREED, B, C, NAMES, Scene};
@@ -34,6 +35,7 @@ impl Administrator {
         assert!(
             interrupt::wait_until(AGREED, || is_open().unwrap_or(false)).expect("no interruption")
         );
+        steady::start(&scene);
         // Docker does not know this rule.
         scene.sh(
             A,
@@ -58,7 +60,9 @@ impl Administrator {
             self.roles = self.roles.after(step);
             self.remove_former_nodes();
             println!("  took {:.0?}", began.elapsed());
-            self.check(&self.roles.members());
+            let (members, managers) = (self.roles.members(), self.roles.with(&[Role::Manager]));
+            self.check(&members);
+            steady::judge(&self.scene, step, &members, &managers);
         }
     }
 
@@ -168,6 +172,7 @@ impl Administrator {
             ),
             Step::Rotate(Secret::Authority) => self.on_manager("docker swarm ca --rotate --quiet"),
             Step::CutLink(host) => self.cut_link(host),
+            Step::CutPort(host, port) => self.cut_port(host, port),
             Step::ReplaceTask(host) => self.replace_task(host),
         }
     }
@@ -286,6 +291,12 @@ fn stacks_outlast_a_cut_link_a_crashed_dockerd_and_a_copy_of_the_managers_disk()
         Step::Leave(B),
         Step::Trial(A, B, Data::Disk),
     ]);
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn a_bound_task_answers_while_single_ports_are_cut() {
+    Administrator::begin().play(&PORTS.map(|port| Step::CutPort(C, port)));
 }
 
 macro_rules! generated {

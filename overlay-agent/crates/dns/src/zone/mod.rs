@@ -19,8 +19,8 @@ use std::{
 pub use network::{NetworkFacts, Origin};
 pub(crate) use network::{NetworkNames, Target};
 use overlay_model::{
-    Claim, ClusterService, ClusterView, EndpointMode, Place, Protocol, ServiceId, TaskState, Vni,
-    policy,
+    Claim, ClusterService, ClusterView, DockerState, EndpointMode, Place, Protocol, ServiceId,
+    TaskClaim, TaskState, Vni, policy,
 };
 use sharded::Sharded;
 
@@ -36,16 +36,14 @@ pub struct Endpoint {
     pub(crate) id: Arc<str>,
     /// All its names: lower case, ascending.
     pub(crate) keys: Vec<Arc<str>>,
-    /// The service that the endpoint serves at present.
-    pub(crate) live: Option<ServiceId>,
     /// With its name, these are what rules know it by.
-    service: Option<ServiceId>,
+    task: Option<TaskClaim>,
     origin: policy::Origin,
 }
 
 impl Endpoint {
-    /// The names of an endpoint; `live` is the service that it serves at present.
-    pub fn new(name: &str, id: &str, aliases: &[String], live: Option<ServiceId>) -> Self {
+    /// The names of an endpoint that is no task.
+    pub fn new(name: &str, id: &str, aliases: &[String]) -> Self {
         let id: String = id.chars().take(ID_DIGITS).collect();
         let id: Arc<str> = id.to_ascii_lowercase().into();
         let given = aliases.iter().map(String::as_str).chain([name]);
@@ -58,8 +56,7 @@ impl Endpoint {
             name: name.into(),
             id,
             keys,
-            live,
-            service: live,
+            task: None,
             origin: policy::Origin::Plain,
         }
     }
@@ -67,16 +64,10 @@ impl Endpoint {
 
 impl From<&Claim> for Endpoint {
     fn from(claim: &Claim) -> Self {
-        let is_live = |state| match state {
-            TaskState::Running => true,
-            TaskState::Starting | TaskState::Unhealthy | TaskState::Draining => false,
-        };
-        let live = claim.task.filter(|task| is_live(task.state));
-        let live = live.map(|task| task.service);
         Self {
-            service: claim.task.map(|task| task.service),
+            task: claim.task,
             origin: claim.origin.clone(),
-            ..Self::new(&claim.name, &claim.endpoint, &claim.aliases, live)
+            ..Self::new(&claim.name, &claim.endpoint, &claim.aliases)
         }
     }
 }
@@ -89,8 +80,7 @@ pub(crate) struct Service {
     pub(crate) name: Arc<str>,
     /// Its name and its aliases there: lower case, each once.
     keys: BTreeSet<Arc<str>>,
-    /// Whether its names exist only while it has a live task, as with Docker's resolver.
-    needs_task: bool,
+    docker: DockerState,
     mode: EndpointMode,
     /// Its virtual addresses there.
     vips: Vec<IpAddr>,
@@ -103,20 +93,26 @@ const MAX_LISTED: u16 = 64;
 
 impl Service {
     fn new(service: &ClusterService, vni: Vni, vips: &[IpAddr]) -> Self {
-        let names = service.aliases(vni).chain([service.name.as_str()]);
+        let docker = service.docker();
+        let names = docker.aliases(vni).chain([service.name.as_str()]);
         let published = service.ports.iter();
         Self {
             id: service.id,
             name: service.name.as_str().into(),
             keys: names.map(|name| name.to_ascii_lowercase().into()).collect(),
-            // Docker's word is needed as well: an agent that has just started knows no tasks yet.
-            needs_task: service.is_idle() || service.is_moving(),
+            docker,
             mode: service.mode,
             vips: vips.to_vec(),
             ports: published
                 .map(|port| (port.protocol, port.targets()))
                 .collect(),
         }
+    }
+
+    /// Whether its names exist only while it has a live task, as with Docker's resolver. That needs Docker's word: an agent that has just
+    /// started knows no tasks yet.
+    fn needs_task(&self) -> bool {
+        self.docker.is_idle || self.docker.is_moving()
     }
 
     /// The published ports, or this one if it is published. Of a long range only the first.
@@ -229,14 +225,18 @@ impl Zone {
         let names = self.names(place.vni)?;
         match names.service_at(place.address) {
             Some(service) => Some(&service.name),
-            None => self.service(names.endpoint(place.address)?.live?),
+            None => {
+                let task = names.endpoint(place.address)?.task?;
+                self.service(task.service)
+                    .filter(|_| task.state == TaskState::Running)
+            }
         }
     }
 
     /// The service of a virtual address or a task.
     pub fn service_behind(&self, place: Place) -> Option<&ClusterService> {
         let names = self.names(place.vni)?;
-        let of_task = || names.endpoint(place.address)?.service;
+        let of_task = || Some(names.endpoint(place.address)?.task?.service);
         let id = names
             .service_at(place.address)
             .map(|it| it.id)

@@ -3,7 +3,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use ipnet::IpNet;
-use overlay_model::{ClusterNetwork, EndpointMode, ServiceId};
+use overlay_model::{ClusterNetwork, EndpointMode, FoundBy, ServiceId, TaskState};
 
 use super::{Endpoint, Service, Sharded};
 
@@ -62,8 +62,8 @@ pub(crate) struct NetworkNames {
     slots: Sharded<IpAddr, Slot>,
     /// Addresses by lower-case name.
     pub(super) names: Sharded<Arc<str>, Vec<IpAddr>>,
-    /// Addresses of live tasks.
-    tasks: Sharded<ServiceId, Vec<IpAddr>>,
+    tasks: Sharded<(ServiceId, TaskState), Vec<IpAddr>>,
+    by_id: Sharded<ServiceId, Arc<Service>>,
     /// By lower-case name and alias, which several services may share.
     services: Sharded<Arc<str>, Vec<Arc<Service>>>,
     vips: Sharded<IpAddr, Arc<Service>>,
@@ -138,21 +138,21 @@ impl NetworkNames {
         for key in new.iter().filter(|key| !old.contains(key)) {
             self.names.add(Arc::clone(key), address);
         }
-        let live = |endpoint: Option<Arc<Endpoint>>| endpoint.and_then(|endpoint| endpoint.live);
-        let (old, new) = (live(before), live(after));
+        let [old, new] = [before, after].map(|it| it?.task.map(|task| (task.service, task.state)));
         if old == new {
             return;
         }
-        if let Some(service) = old {
-            self.tasks.take(&service, &address);
+        if let Some(kind) = old {
+            self.tasks.take(&kind, &address);
         }
-        if let Some(service) = new {
-            self.tasks.add(service, address);
+        if let Some(kind) = new {
+            self.tasks.add(kind, address);
         }
     }
 
     /// Adds a service. An earlier one with the same identifier must have been removed.
     pub(super) fn add_service(&mut self, service: &Arc<Service>) {
+        self.by_id.set(service.id, Some(Arc::clone(service)));
         for key in &service.keys {
             let mut same_name = self.services.get(key).cloned().unwrap_or_default();
             same_name.push(Arc::clone(service));
@@ -164,6 +164,7 @@ impl NetworkNames {
     }
 
     pub(super) fn remove_service(&mut self, service: &Service) {
+        self.by_id.set(service.id, None);
         for key in &service.keys {
             let mut same_name = self.services.get(key).cloned().unwrap_or_default();
             same_name.retain(|other| other.id != service.id);
@@ -180,18 +181,37 @@ impl NetworkNames {
 
     /// The addresses of a lower-case name; `None` if there is no such name.
     pub(crate) fn addresses(&self, name: &str) -> Option<Vec<IpAddr>> {
-        let named = self.names.get(name);
+        let mut addresses = self.named(name);
         let targets = self.targets(name);
-        if named.is_none() && targets.is_empty() {
+        if addresses.is_empty() && targets.is_empty() {
             return None;
         }
-        let mut addresses = named.cloned().unwrap_or_default();
         for target in targets {
             addresses.extend(target.addresses());
         }
         addresses.sort_unstable();
         addresses.dedup();
         Some(addresses)
+    }
+
+    /// The endpoints that have a name of their own. A task of Docker's only has it while it is live.
+    fn named(&self, name: &str) -> Vec<IpAddr> {
+        let dockers = |address: &IpAddr| {
+            let task = self.endpoint(*address)?.task?;
+            let docker = &self.by_id.get(&task.service)?.docker;
+            docker.is_of_docker.then_some((docker, task.state))
+        };
+        let mut named = self.names.get(name).cloned().unwrap_or_default();
+        let has_running = named
+            .iter()
+            .filter_map(dockers)
+            .any(|(_, state)| state == TaskState::Running);
+        named.retain(|it| {
+            dockers(it).is_none_or(|(docker, state)| {
+                docker.gets_traffic(state, has_running, FoundBy::Name)
+            })
+        });
+        named
     }
 
     /// The services that a lower-case name stands for.
@@ -212,12 +232,23 @@ impl NetworkNames {
             service,
             tasks: Some(self.tasks_of(service)),
         }));
-        targets.retain(|it| !it.service.needs_task || !self.tasks_of(it.service).is_empty());
+        targets.retain(|it| !it.service.needs_task() || !self.tasks_of(it.service).is_empty());
         targets
     }
 
+    /// The live tasks: those that get new traffic.
     pub(crate) fn tasks_of(&self, service: &Service) -> &[IpAddr] {
-        self.tasks.get(&service.id).map_or(&[], Vec::as_slice)
+        let running = self.tasks.get(&(service.id, TaskState::Running));
+        let tasks =
+            if service
+                .docker
+                .gets_traffic(TaskState::Draining, running.is_some(), FoundBy::Name)
+            {
+                self.tasks.get(&(service.id, TaskState::Draining))
+            } else {
+                running
+            };
+        tasks.map_or(&[], Vec::as_slice)
     }
 
     pub(crate) fn endpoint(&self, address: IpAddr) -> Option<&Endpoint> {

@@ -175,3 +175,33 @@ fn a_large_zone_changes_in_small_pieces() {
     assert_eq!(addresses(&snapshot, BLUE, "c97"), None);
     assert_eq!(addresses(&snapshot, BLUE, "c98").unwrap().len(), 1);
 }
+
+#[test]
+fn names_of_dockers_tasks_lead_to_running_ones_or_else_to_draining_ones() {
+    let mut db = service(1, "db", &[(BLUE, &[])]);
+    db.labels
+        .insert(ClusterService::OF_DOCKER.to_owned(), "id".to_owned());
+    let mut zone = Zone::default();
+    zone.set_view(&view(vec![db]));
+    let (old, new) = ("10.1.0.2", "10.1.0.3");
+
+    for (address, state, found) in [
+        (old, TaskState::Starting, None),
+        (old, TaskState::Running, Some(old)),
+        (old, TaskState::Draining, Some(old)),
+        (new, TaskState::Starting, Some(old)),
+        (new, TaskState::Running, Some(new)),
+        (new, TaskState::Unhealthy, Some(old)),
+    ] {
+        put(&mut zone, &task(claim(BLUE, "host", address), 1, state));
+
+        for name in ["host", "db", "tasks.db"] {
+            let answer = addresses(&zone, BLUE, name).unwrap_or_default();
+            assert_eq!(
+                answer,
+                found.as_slice(),
+                "{name} after {address} is {state:?}"
+            );
+        }
+    }
+}

@@ -83,12 +83,10 @@ impl Engine {
         })
     }
 
-    /// Succeeds if Docker answers at all. This request waits for no container and no driver.
-    pub async fn ping(socket: &Path) -> Result<(), EngineError> {
-        match exchange(socket, Method::HEAD, "/_ping", None).await {
-            Ok(_) | Err(EngineError::Refused { .. }) => Ok(()),
-            Err(error) => Err(error),
-        }
+    /// The version of the Docker at a socket, such as `28.5.2+dfsg1`.
+    pub async fn release(socket: &Path) -> Result<String, EngineError> {
+        let reply = exchange(socket, Method::GET, "/version", None).await?;
+        Ok(reply["Version"].as_str().unwrap_or_default().to_owned())
     }
 
     /// The networks of every driver. While Docker's swarm has no leader, and on its workers, the list has only those that

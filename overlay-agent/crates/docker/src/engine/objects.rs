@@ -184,12 +184,18 @@ pub struct EngineTokens {
 
 /// A node of Docker's swarm.
 #[derive(Clone, Debug, Eq, PartialEq)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "they are facts that Docker lists"
+)]
 pub struct EngineNode {
     pub id: String,
     pub hostname: String,
     pub role: Role,
     pub availability: Availability,
     pub is_ready: bool,
+    /// A node is neither ready nor down for a moment after an election.
+    pub is_down: bool,
     /// Whether it is a manager that the leader reaches, or the leader.
     pub is_reachable: bool,
     pub is_leader: bool,

@@ -505,6 +505,7 @@ pub(super) fn node(found: NodeReply) -> EngineNode {
             _ => Availability::Active,
         },
         is_ready: found.status.state == "ready",
+        is_down: found.status.state == "down",
         is_reachable: found.manager_status.reachability == "reachable",
         is_leader: found.manager_status.leader,
         address: advertised.map(|address| address.ip()).or(seen),

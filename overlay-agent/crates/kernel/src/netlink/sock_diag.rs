@@ -99,15 +99,26 @@ impl SocketDiagnosis {
     /// Fails with an error that [`is_unsupported`](Error::is_unsupported) where the kernel was built without
     /// `CONFIG_INET_DIAG_DESTROY`.
     pub fn end(&mut self, is_wanted: impl Fn(&Conversation) -> bool) -> Result<usize, Error> {
+        Ok(self.end_of(Transport::Tcp, &is_wanted)? + self.end_of(Transport::Udp, &is_wanted)?)
+    }
+
+    /// The same for the UDP sockets that are connected to a peer.
+    pub fn end_udp_to(&mut self, peer: SocketAddr) -> Result<usize, Error> {
+        self.end_of(Transport::Udp, |it| it.peer == peer)
+    }
+
+    fn end_of(
+        &mut self,
+        transport: Transport,
+        is_wanted: impl Fn(&Conversation) -> bool,
+    ) -> Result<usize, Error> {
         let mut count = 0;
-        for transport in [Transport::Tcp, Transport::Udp] {
-            for family in [INET, INET6] {
-                let found = self
-                    .list(transport, family)
-                    .map_err(|failure| failure.during("list", LISTED))?;
-                for found in found.iter().filter(|found| is_wanted(&found.conversation)) {
-                    count += usize::from(self.destroy(found)?);
-                }
+        for family in [INET, INET6] {
+            let found = self
+                .list(transport, family)
+                .map_err(|failure| failure.during("list", LISTED))?;
+            for found in found.iter().filter(|found| is_wanted(&found.conversation)) {
+                count += usize::from(self.destroy(found)?);
             }
         }
         Ok(count)

@@ -35,7 +35,7 @@ use crate::{
     docker::{swarm::joining::is_younger_than_agent, unreadable},
     problems::Problem,
     status::nodes,
-    swarm::Access,
+    swarm::{Access, stored_key},
 };
 
 /// Least time between two rebuilds for a node that says it is ahead of the log. It may be lying.
@@ -73,8 +73,13 @@ impl Membership<'_> {
                 .into());
         };
         if store.version() == 0 && self.lifecycle.docker_node().is_none() {
+            self.followed = Some(store.docker.clone());
             return self.without_record(engine, store, (host, docker)).await;
         }
+        if store.record.admission.is_some() {
+            self.followed.clone_from(&store.record.followed);
+        }
+        store.remembered.clone_from(&self.followed);
         self.problems.extend(store.problem());
         self.fit_membership(&store).await?;
         let access = self.lifecycle.access().ok();
@@ -90,6 +95,15 @@ impl Membership<'_> {
         let led_index = access.as_deref().and_then(led_index);
         let seen = access.as_ref().map_or(0, |it| it.node.generation());
         let manager = access.as_ref().and_then(|it| it.manager());
+        if let Some(manager) = &manager {
+            let key = manager
+                .consensus()
+                .with_state(|it| it.autolock().key.clone());
+            stored_key::set(
+                key.as_ref()
+                    .filter(|_| store.record.autolock == Some(Autolock::Docker)),
+            );
+        }
         let is_set_back = manager.is_some_and(|it| it.node_ahead().is_some())
             && self
                 .set_back

@@ -55,7 +55,7 @@ use super::joining;
 use crate::{
     docker::driver::DockerDriver,
     problems::{Kind, Problem},
-    swarm::{Access, Lifecycle},
+    swarm::{Access, Lifecycle, stored_key},
 };
 
 /// Time between two comparisons: Docker sends no event when this node joins, leaves, or is promoted.
@@ -113,6 +113,7 @@ pub(in crate::docker) async fn run(
         configured,
         engine: None,
         managing: Managing::default(),
+        followed: None,
         secret: None,
         is_contested: false,
         set_back: None,
@@ -167,6 +168,8 @@ struct Membership<'a> {
     configured: &'a overlay_config::SwarmSettings,
     engine: Option<Engine>,
     managing: Managing,
+    /// What the record has last said about Docker's secrets.
+    followed: Option<rotation::Followed>,
     /// The secret with which this host asks to join, and when it chose that.
     secret: Option<(u128, Instant)>,
     /// Whether leases are to be [moved](leases).
@@ -216,6 +219,7 @@ impl Membership<'_> {
             return Box::pin(self.manage(&engine, &own, host)).await;
         }
         self.managing = Managing::default();
+        stored_key::set(None);
         match self.lifecycle.access() {
             Ok(access) if access.node.local().docker.is_some() => {
                 find_managers(&access, &own).await;

@@ -46,6 +46,8 @@ pub(super) struct Store<'a> {
     pub(super) seal: Seal,
     /// Docker's present secrets.
     pub(super) docker: Followed,
+    /// Those for which ours were made, in case the config was removed. If they are unknown, all of ours are replaced.
+    pub(super) remembered: Option<Followed>,
 }
 
 /// Replaces the policy among a network's options by the one that it had in the cluster, if it was there before.
@@ -92,6 +94,7 @@ impl<'a> Store<'a> {
             record,
             seal,
             docker: Followed::of(&tokens),
+            remembered: None,
         })
     }
 
@@ -180,7 +183,12 @@ impl<'a> Store<'a> {
         }
         let mut record = self.record.clone();
         if record.admission.is_none() {
-            record.followed = Some(self.docker.clone());
+            let is_new = record.generation == 0 && matches!(record.phase, Phase::Building(_));
+            record.followed = if is_new {
+                Some(self.docker.clone())
+            } else {
+                self.remembered.clone()
+            };
         }
         let is_locked = manager
             .consensus()

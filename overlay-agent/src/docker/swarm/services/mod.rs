@@ -180,9 +180,21 @@ impl<'a> Services<'a> {
         }
         // After the ending tasks, so that it has their successors.
         let engine = self.engine;
-        let listing = stream::iter(survey.moving(view)).map(|service| async move {
+        let moving = survey.moving(view);
+        // Docker lists their tasks as running for ever, and does not wait for them either.
+        let nodes = if moving.is_empty() {
+            Vec::new()
+        } else {
+            engine.nodes().await?.objects
+        };
+        let down: &BTreeSet<String> = &nodes
+            .into_iter()
+            .filter(|it| it.is_down)
+            .map(|it| it.id)
+            .collect();
+        let listing = stream::iter(moving).map(|service| async move {
             let mut tasks = engine.tasks_of(&service).await?;
-            tasks.retain(|task| task.is_running);
+            tasks.retain(|task| task.is_running && !down.contains(&task.node));
             Ok::<_, EngineError>((service, tasks))
         });
         survey.running = listing.buffer_unordered(MAX_AT_ONCE).try_collect().await?;

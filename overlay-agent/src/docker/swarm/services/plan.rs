@@ -71,7 +71,7 @@ impl Survey {
         let may_move = |service: &&EngineService| {
             let wanted = self.vnis(service.networks.keys(), view);
             match view.services.get(&service_id(&service.id)) {
-                Some(known) => known.is_moving() || !known.networks.keys().eq(&wanted),
+                Some(known) => known.docker().is_moving() || !known.networks.keys().eq(&wanted),
                 None => service.was_updated && !wanted.is_empty(),
             }
         };
@@ -84,7 +84,10 @@ impl Survey {
         let running = self.running.iter();
         let at_rest = running.filter(|(id, tasks)| !tasks.is_empty() && !self.active.contains(*id));
         let known = at_rest.filter_map(|(id, _)| view.services.get(&service_id(id)));
-        known.filter(|it| it.is_moving()).map(|it| &**it).collect()
+        known
+            .filter(|it| it.docker().is_moving())
+            .map(|it| &**it)
+            .collect()
     }
 
     fn vnis<'a>(
@@ -118,7 +121,8 @@ impl Survey {
         // On a busy host, Docker has finished before all nodes know that the new tasks run.
         let known = view.services.get(&service_id(&service.id));
         let is_settling = known.is_some_and(|it| {
-            it.is_moving() && self.active.contains(&service.id) || self.unannounced.contains(&it.id)
+            it.docker().is_moving() && self.active.contains(&service.id)
+                || self.unannounced.contains(&it.id)
         });
         let is_leaving = wanted.is_empty();
         let (foreign, ours): (Vec<_>, Vec<_>) = tasks.iter().partition(|it| vnis(it).is_empty());
@@ -274,8 +278,12 @@ impl Survey {
             if let Some(wanted) = service.networks.get(*id) {
                 aliases.insert(network.vni, wanted.clone());
             } else if let Some(known) = known {
-                let former = known.aliases(network.vni).map(str::to_owned);
-                aliases.insert(network.vni, former.collect());
+                let former = known
+                    .docker()
+                    .aliases(network.vni)
+                    .map(str::to_owned)
+                    .collect();
+                aliases.insert(network.vni, former);
                 // Docker gives the address away as soon as the service is told to leave.
                 let is_free = |address: &IpAddr| {
                     let mut services = self.services.objects.iter();

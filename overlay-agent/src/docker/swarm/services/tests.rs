@@ -152,7 +152,7 @@ fn a_service_comes_changes_and_goes_with_dockers() {
 
     let known = settle(&survey(&[web(1, "8080:80", &[])]), &mut view).unwrap();
     assert_eq!(known.labels[ClusterService::ADDRESSES], "10.0.1.2");
-    assert_eq!(known.aliases(vni(1)).collect::<Vec<_>>(), ["web"]);
+    assert_eq!(known.docker().aliases(vni(1)).collect::<Vec<_>>(), ["web"]);
     assert_eq!(published(&known), [8080]);
 
     let known = settle(&survey(&[web(1, "8081:80", &[])]), &mut view).unwrap();
@@ -320,9 +320,12 @@ fn dockers_routing_mesh_keeps_its_ports_while_a_task_is_on_none_of_our_networks(
             let listed = survey.moving(&view).into_iter();
             survey.running = listed.map(|id| (id, tasks.to_vec())).collect();
             let known = settle(&survey, &mut view).unwrap();
-            let yielded = known.ports.iter().filter(|port| known.yields(port, true));
+            let yielded = known
+                .ports
+                .iter()
+                .filter(|port| known.docker().yields(port, true));
             let yielded: Vec<u16> = yielded.map(|port| port.published).collect();
-            (known.is_moving(), yielded)
+            (known.docker().is_moving(), yielded)
         };
         steps.iter().map(step).collect::<Vec<_>>()
     };
@@ -349,7 +352,7 @@ fn dockers_routing_mesh_gets_the_ports_before_the_last_task_leaves_our_networks(
 
     let known = settle(&survey, &mut view).unwrap();
 
-    assert!(known.yields(known.ports.first().unwrap(), true));
+    assert!(known.docker().yields(known.ports.first().unwrap(), true));
 }
 
 #[test]
@@ -363,7 +366,7 @@ fn nodes_that_know_no_running_task_yield_until_the_service_is_at_rest() {
                 .insert(id.clone(), vec![task("t", &[network])]);
             survey.active = is_active.then(|| id.clone()).into_iter().collect();
             let known = settle(&survey, &mut view).unwrap();
-            known.yields(known.ports.first().unwrap(), false)
+            known.docker().yields(known.ports.first().unwrap(), false)
         })
     };
 
@@ -386,10 +389,10 @@ fn a_move_ends_when_a_node_has_announced_a_running_task() {
 
     survey.unannounced = survey.moved(&view).iter().map(|it| it.id).collect();
     let known = settle(&survey, &mut view).unwrap();
-    assert!(known.yields(known.ports.first().unwrap(), false));
+    assert!(known.docker().yields(known.ports.first().unwrap(), false));
 
     survey.unannounced.clear();
-    assert!(!settle(&survey, &mut view).unwrap().is_moving());
+    assert!(!settle(&survey, &mut view).unwrap().docker().is_moving());
     assert!(survey.moved(&view).is_empty());
 }
 

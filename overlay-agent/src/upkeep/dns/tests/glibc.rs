@@ -68,7 +68,7 @@ fn zone() -> Zone {
             vni: vni(4096),
             address: ip(address),
         };
-        let endpoint = Endpoint::new(name, &"ab".repeat(32), &[], None);
+        let endpoint = Endpoint::new(name, &"ab".repeat(32), &[]);
         zone.set_endpoint(place, Origin::Local, Some(endpoint));
     }
     zone

@@ -13,6 +13,7 @@ mod remote;
 mod services;
 #[cfg(test)]
 mod services_tests;
+mod serving;
 #[cfg(any(test, feature = "testing"))]
 #[expect(
     clippy::unwrap_used,

@@ -13,7 +13,11 @@ use overlay_model::{
     PublishedPort, ServiceChange, ServiceId, Task, TaskState, Vni,
 };
 
-use super::{Cluster, former_vips::FormerVips};
+use super::{
+    Cluster,
+    former_vips::FormerVips,
+    serving::{Serving, States},
+};
 
 /// What is known of tasks, besides the claims themselves.
 #[derive(Clone, Debug, Default)]
@@ -186,35 +190,31 @@ impl Cluster {
     /// A service as this node balances it; `None`: not at all.
     fn balanced(&self, id: ServiceId) -> Option<Balanced> {
         let service = self.view.services.get(&id)?;
-        let fallback = self.fallback_network(service);
         let port_networks = self.port_networks(service);
-        let port_network = fallback.or_else(|| self.serving_network(id, &port_networks));
-        // Tasks elsewhere take over from the last one there, but some clients still use its virtual IP or the direct path.
-        let is_last =
-            |vni| service.is_moving() && !self.task_states(id).contains(&(vni, TaskState::Running));
-        let last: BTreeSet<Vni> = service
-            .networks
-            .keys()
-            .copied()
-            .filter(|it| is_last(*it))
+        let left: BTreeSet<Vni> = self.services.former.networks_of(id).collect();
+        let own_states: States = self
+            .services
+            .own_of(id)
+            .map(|(place, task)| (place.vni, task.state))
             .collect();
-        let takes_new = |vni: Vni, state: TaskState| match state {
-            TaskState::Running => service.networks.contains_key(&vni) || fallback == Some(vni),
-            TaskState::Draining => fallback == Some(vni) || last.contains(&vni),
-            TaskState::Starting | TaskState::Unhealthy => false,
-        };
+        let serving = Serving::new(
+            service,
+            &own_states | &self.remote_states(id),
+            &port_networks,
+            &left,
+        );
+        let takes_new = |vni, state| serving.takes_new(vni, state);
         let mut vips = self.vips(service);
         let former = self.services.former.of(id);
         vips.extend(former.filter(|place| self.present.contains(&place.vni)));
-        let left: BTreeSet<Vni> = self.services.former.networks_of(id).collect();
         let mut balanced = Balanced {
             vips,
             ports: BTreeSet::new(),
             yielded: BTreeSet::new(),
-            port_network,
+            port_network: serving.port_network(&own_states),
             is_direct_return: service.direct_return,
             // All nodes must agree on this, whichever network each of them uses.
-            is_encrypted: self.is_mesh_encrypted(fallback.or(port_networks.first().copied())),
+            is_encrypted: self.is_mesh_encrypted(serving.common_network()),
             is_by_client: service.balance() == Balance::Client,
             tasks: BTreeMap::new(),
         };
@@ -258,17 +258,15 @@ impl Cluster {
         if service.balance() == Balance::Local {
             prefer_local(&mut tasks);
         }
-        let has_running_task = service.networks.keys().any(|vni| !last.contains(vni));
-        let yields = |port: &PublishedPort| service.yields(port, has_running_task);
         balanced.yielded = balanced
             .ports
             .iter()
-            .filter(|it| yields(it))
+            .filter(|it| serving.yields(it))
             .cloned()
             .collect();
         if !tasks.values().any(|task| task.is_open) {
             // Clients that skip the host's rules must not be refused either.
-            balanced.ports.retain(|port| !yields(port));
+            balanced.ports.retain(|port| !serving.yields(port));
             balanced.yielded.clear();
         }
         balanced.tasks = tasks;
@@ -307,25 +305,8 @@ impl Cluster {
         networks
     }
 
-    /// The one of these networks that this node uses: it has a running task, if possible one of this node. So nodes need
-    /// not agree: whichever task another node has chosen here, this node has one to answer.
-    fn serving_network(&self, id: ServiceId, networks: &[Vni]) -> Option<Vni> {
-        if networks.len() < 2 {
-            return networks.first().copied();
-        }
-        let own = self.services.own_of(id);
-        let own: BTreeSet<_> = own.map(|(place, task)| (place.vni, task.state)).collect();
-        let all = self.task_states(id);
-        let serving = networks.iter().copied();
-        let serving = serving.filter(|vni| all.contains(&(*vni, TaskState::Running)));
-        let lacks_own = |vni: &Vni| {
-            [TaskState::Running, TaskState::Draining].map(|state| !own.contains(&(*vni, state)))
-        };
-        serving.min_by_key(lacks_own).or(networks.first().copied())
-    }
-
-    /// The states that tasks of a service have in each network, on all nodes.
-    fn task_states(&self, id: ServiceId) -> BTreeSet<(Vni, TaskState)> {
+    /// Those of a service's tasks on other nodes that have not failed.
+    fn remote_states(&self, id: ServiceId) -> States {
         let others = self.services.others.of(id).filter_map(|place| {
             let (node, claim) = self.claimant(*place)?;
             let task = claim
@@ -333,24 +314,7 @@ impl Cluster {
                 .filter(|_| !self.observed.failed.contains(&node))?;
             Some((place.vni, task.state))
         });
-        let own = self.services.own_of(id);
-        own.map(|(place, task)| (place.vni, task.state))
-            .chain(others)
-            .collect()
-    }
-
-    /// A network that the service has left, if only its tasks there can serve its ports: until one runs in the next
-    /// network, they get new connections.
-    fn fallback_network(&self, service: &ClusterService) -> Option<Vni> {
-        let mut left = self.services.former.networks_of(service.id).peekable();
-        left.peek().filter(|_| !service.ports.is_empty())?;
-        let tasks = self.task_states(service.id);
-        let next = self.port_networks(service).first().copied();
-        if next.is_some_and(|vni| tasks.contains(&(vni, TaskState::Running))) {
-            return None;
-        }
-        let serving = [TaskState::Running, TaskState::Draining];
-        left.find(|vni| serving.iter().any(|state| tasks.contains(&(*vni, *state))))
+        others.collect()
     }
 
     /// Whether nodes encrypt packets of published ports whose tasks are in this network.

@@ -121,16 +121,23 @@ fn only_running_tasks_are_open() {
 }
 
 #[test]
-fn the_last_task_of_a_moving_service_serves_while_it_drains() {
-    let mut view = view(1);
-    let moving = (ClusterService::MOVING.to_owned(), "true".to_owned());
-    service_of(&mut view, 1).labels.extend([moving]);
-    let mut cluster = cluster(view);
+fn dockers_last_task_serves_until_another_runs() {
+    for label in [ClusterService::OF_DOCKER, ClusterService::MOVING] {
+        let mut view = view(1);
+        service_of(&mut view, 1)
+            .labels
+            .insert(label.to_owned(), String::new());
+        let mut cluster = cluster(view);
 
-    announce(&mut cluster, place(1, 9), 2, 1, TaskState::Draining);
-    assert!(only(cluster.take_services()).tasks[&place(1, 9)].is_open);
-    announce(&mut cluster, place(1, 8), 2, 1, TaskState::Running);
-    assert!(!only(cluster.take_services()).tasks[&place(1, 9)].is_open);
+        announce(&mut cluster, place(1, 9), 2, 1, TaskState::Draining);
+        for (next, is_open) in [(TaskState::Starting, true), (TaskState::Running, false)] {
+            announce(&mut cluster, place(1, 8), 2, 1, next);
+            assert_eq!(
+                only(cluster.take_services()).tasks[&place(1, 9)].is_open,
+                is_open
+            );
+        }
+    }
 }
 
 #[test]

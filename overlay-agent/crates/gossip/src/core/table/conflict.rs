@@ -57,6 +57,7 @@ impl Table {
         // Its node may be unable to say so.
         if self.leases.view().is_ending(&claim)
             && let Some(task) = &mut claim.task
+            && task.state == TaskState::Running
         {
             task.state = TaskState::Draining;
         }

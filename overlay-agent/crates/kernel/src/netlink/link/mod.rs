@@ -9,7 +9,10 @@ use netlink_packet_core::{DecodeError, parse_i32, parse_string, parse_u8, parse_
 pub use netlink_packet_route::link::{LinkFlags, State as OperationalState};
 use netlink_packet_route::{
     RouteNetlinkMessage,
-    link::{InfoKind, LinkAttribute, LinkHeader, LinkInfo, LinkMessage, Stats64},
+    link::{
+        BridgeStpState, InfoBridge, InfoData, InfoKind, LinkAttribute, LinkHeader, LinkInfo,
+        LinkMessage, Stats64,
+    },
 };
 use overlay_model::MacAddress;
 
@@ -260,6 +263,15 @@ impl Socket {
         self.change(RouteNetlinkMessage::NewLink(message), CREATE)
             .map_err(|failure| failure.during("create", format!("bridge {name}")))?;
         self.link_by_name(name)
+    }
+
+    /// Turns the Spanning Tree Protocol on for a bridge.
+    pub fn enable_stp(&mut self, ifindex: u32) -> Result<(), Error> {
+        let data = InfoData::Bridge(vec![InfoBridge::StpState(BridgeStpState::KernelStp)]);
+        let info =
+            LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge), LinkInfo::Data(data)]);
+        self.change(RouteNetlinkMessage::NewLink(request(ifindex, [info])), 0)
+            .map_err(|failure| failure.during("turn on STP for", self.describe(ifindex)))
     }
 
     /// Makes an interface a port of a bridge. Fails with `EXFULL` if that has 1023 ports.
