@@ -112,7 +112,7 @@ fn containers_leave_room_for_the_outer_headers() {
 }
 
 #[test]
-fn new_containers_build_aggregates_as_large_as_the_underlay_takes() {
+fn containers_do_not_inherit_big_tcp_but_may_have_it() {
     const BIG: u32 = 192 << 10;
     let pair = pair(Wiring::direct(), Encap::Native);
     let eth0 = |namespace: &Namespace| {
@@ -131,8 +131,10 @@ fn new_containers_build_aggregates_as_large_as_the_underlay_takes() {
 
     let big = Guest::new(pair.session(), &pair.a, "big").expect("a container");
 
-    assert_eq!(eth0(big.namespace()).0.ipv4_aggregate, BIG);
-    assert_eq!(eth0(pair.one.namespace()).0.ipv4_aggregate, 64 << 10);
+    // Any other card of the host would have to split larger packets.
+    let (link, mut socket) = eth0(big.namespace());
+    assert_eq!(link.ipv4_aggregate, 64 << 10);
+    socket.set_ipv4_aggregate(link.ifindex, BIG).expect("as from 0.4.0");
     let (one, two) = (pair.one.v4().into(), pair.two.v4().into());
     let servers = [
         (pair.one.namespace(), one),

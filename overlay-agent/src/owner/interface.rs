@@ -40,17 +40,10 @@ impl Owner {
         allocation: &Allocation,
         namespace: Option<&Namespace>,
     ) -> Result<Pair, ApiError> {
-        let routes = self.reconciler.underlay_routes().values();
-        // The vxlan device would have to split larger aggregates first.
-        let devices = routes
-            .filter(|_| !allocation.network.encrypted)
-            .flat_map(UnderlayRoute::devices)
-            .collect();
         let spec = PairSpec {
             host_interface: host_interface(id),
             mac: allocation.mac,
             mtu: allocation.mtu,
-            big_aggregate: self.reconciler.plumbing().big_aggregate(&devices),
             interface: namespace.is_none().then(|| temporary_interface(id)),
         };
         let plumbing = self.reconciler.plumbing();

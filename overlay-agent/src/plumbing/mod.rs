@@ -79,9 +79,6 @@ const HOST_PREFIX: &str = "ov";
 const WAITING_PREFIX: &str = "oc";
 const HOST_DIGITS: usize = 12;
 
-/// `GSO_LEGACY_MAX_SIZE`, bytes.
-const USUAL_AGGREGATE: u32 = 65_536;
-
 /// Creates devices over netlink.
 #[derive(Debug)]
 pub(crate) struct KernelPlumbing {
@@ -261,20 +258,6 @@ impl KernelPlumbing {
     ) -> Result<Pair, OperationError> {
         pair::create(&mut self.socket, self.uses_netkit, spec, namespace)
             .map_err(|error| failed("create interface", &spec.host_interface, error))
-    }
-
-    /// The largest IPv4 aggregate that all of these devices send, bytes, if that is more than usual (BIG TCP).
-    pub(crate) fn big_aggregate(&mut self, devices: &BTreeSet<u32>) -> Option<u32> {
-        let of = |ifindex: &u32| {
-            self.socket
-                .link_by_index(*ifindex)
-                .map_or(0, |link| link.ipv4_aggregate)
-        };
-        devices
-            .iter()
-            .map(of)
-            .min()
-            .filter(|bytes| *bytes > USUAL_AGGREGATE)
     }
 
     /// Configures the container end of a pair in `namespace`, and moves it there first if it is still on the host.

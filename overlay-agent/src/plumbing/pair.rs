@@ -31,8 +31,6 @@ pub(crate) struct PairSpec {
     pub(crate) mac: MacAddress,
     /// Largest layer-3 packet, bytes.
     pub(crate) mtu: u32,
-    /// Largest IPv4 aggregate that the container builds, bytes, if that is more than usual.
-    pub(crate) big_aggregate: Option<u32>,
     /// Name of the container end; `None`: the first of `eth0`, `eth1`, … that is free.
     pub(crate) interface: Option<String>,
 }
@@ -115,11 +113,7 @@ pub(super) fn create(
     if !is_netkit {
         headroom::give(socket, link.ifindex);
     }
-    let configured = set_host_end_up(socket, &link).and_then(|()| match spec.big_aggregate {
-        Some(bytes) => allow_aggregates(socket, &link, namespace, bytes),
-        None => Ok(()),
-    });
-    if let Err(error) = configured {
+    if let Err(error) = set_host_end_up(socket, &link) {
         if let Err(leftover) = remove(socket, &link.name, link.ifindex) {
             tracing::warn!(
                 error = chain(&leftover),
@@ -221,19 +215,6 @@ fn set_host_end_up(socket: &mut Socket, link: &Link) -> Result<(), Error> {
     set_ipv6(&link.name, "disable_ipv6", "1")?;
     socket.set_mtu(link.ifindex, HOST_MTU)?;
     socket.set_up(link.ifindex)
-}
-
-/// Lets both ends of a new pair send IPv4 aggregates of this size.
-fn allow_aggregates(
-    socket: &mut Socket,
-    host_end: &Link,
-    namespace: &Namespace,
-    bytes: u32,
-) -> Result<(), Error> {
-    socket.set_ipv4_aggregate(host_end.ifindex, bytes)?;
-    host_end.peer_ifindex.map_or(Ok(()), |end| {
-        Socket::open_in(namespace)?.set_ipv4_aggregate(end, bytes)
-    })
 }
 
 /// Runs on a thread in the container's namespace.

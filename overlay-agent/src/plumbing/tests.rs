@@ -22,7 +22,6 @@ fn spec() -> PairSpec {
         host_interface: host_interface("0123456789abcdef"),
         mac: "02:42:0a:01:00:05".parse().unwrap(),
         mtu: 1400,
-        big_aggregate: None,
         interface: None,
     }
 }
