@@ -16,6 +16,7 @@ mod release;
 mod rules;
 mod secrets;
 mod settings;
+mod tasks;
 mod worker;
 
 use std::{
