@@ -1,7 +1,7 @@
 //! Hosts with a bridge and the kind of rules that Docker writes: masquerading, a published port, and a forward policy of
 //! drop.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use overlay_tests::{Machine, Namespace, Session, Underlay, Wiring};
 
 use super::{Location, Part, Route, host};
@@ -64,6 +64,10 @@ pub(super) fn out_and_in(
 fn container(session: &Session, host: &Machine, name: &str, port: u16) -> Result<Namespace> {
     let inside = session.namespace(name)?;
     set_up_docker(&host.namespace)?;
+    // Docker turns it on for this bridge, whose containers must not reach each other.
+    host.namespace
+        .sysctl("net.bridge.bridge-nf-call-iptables", "1")
+        .context("run `modprobe br_netfilter` first")?;
     host.namespace.ip(&[
         &format!(
             "link add c0 up master docker_gwbridge mtu {MTU} type veth peer name eth0 mtu {MTU} netns {}",
@@ -93,7 +97,5 @@ pub(super) fn set_up_docker(host: &Namespace) -> Result<()> {
         "address add 172.18.0.1/16 dev docker_gwbridge",
     ])?;
     host.sysctl("net.ipv4.ip_forward", "1")?;
-    // Docker leaves this off, and without the module there is no such setting.
-    drop(host.sysctl("net.bridge.bridge-nf-call-iptables", "0"));
     host.exec("sh", &["-ec", RULES]).map(drop)
 }
