@@ -11,7 +11,7 @@ use overlay_config::DockerSettings;
 use overlay_docker::engine::Engine;
 use tokio::time::timeout;
 
-use crate::problems::DOCKER;
+use super::problems::DOCKER;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 

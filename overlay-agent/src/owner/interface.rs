@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use overlay_api::{ApiError, refusals};
 use overlay_datapath::control::{OperationError, OperationErrorKind};
 use overlay_kernel::netlink::{self, Namespace};
-use overlay_model::{Attachment, Network, UnderlayRoute, chain};
+use overlay_model::{Attachment, Network, chain};
 use tracing::warn;
 
 use super::{Allocation, Owner, addresses::Chosen};

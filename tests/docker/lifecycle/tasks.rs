@@ -25,14 +25,26 @@ fn tasks_answer_whenever_those_of_dockers_driver_do() {
     scene.0.form_docker_swarm().expect("Docker's swarm");
     scene.sh(A, "docker swarm update --autolock");
     for (name, driver, _) in DRIVERS {
-        scene.sh(A, &format!("docker network create --attachable --driver {driver} {name}"));
+        scene.sh(
+            A,
+            &format!("docker network create --attachable --driver {driver} {name}"),
+        );
         a_host_name_waits_for_health(&scene, name);
     }
     the_first_lookup_has_dockers_order(&scene);
     a_kept_socket_returns_to_the_agent(&scene);
-    assert_eq!(scene.sh(A, "journalctl --unit=docker | grep -i 'port not forwarding.*ovl-' || true"), "");
+    assert_eq!(
+        scene.sh(
+            A,
+            "journalctl --unit=docker | grep -i 'port not forwarding.*ovl-' || true"
+        ),
+        ""
+    );
 
-    scene.sh(A, &format!("{SERVICE} --name moved --mode global --network dockers --publish 8080:80 box:1"));
+    scene.sh(
+        A,
+        &format!("{SERVICE} --name moved --mode global --network dockers --publish 8080:80 box:1"),
+    );
     scene.await_success(A, "docker service ls | grep 'moved.*2/2'");
     scene.await_nodes(A, "a:Active:Leader b:Active:");
     scene.0.power_off(B).expect("a power cut");
@@ -43,13 +55,19 @@ fn tasks_answer_whenever_those_of_dockers_driver_do() {
 }
 
 fn a_host_name_waits_for_health(scene: &Scene, name: &str) {
-    scene.sh(A, &format!(
-        "{SERVICE} {ON_A} --name web-{name} --network name={name},alias=web --hostname slow \
+    scene.sh(
+        A,
+        &format!(
+            "{SERVICE} {ON_A} --name web-{name} --network name={name},alias=web --hostname slow \
             --health-cmd 'test -e /ready' --health-interval 1s --health-start-period 20m box:1"
-    ));
+        ),
+    );
     let task = format!("docker exec $(docker ps --quiet --filter name=web-{name})");
     scene.await_success(A, &format!("{task} true"));
-    scene.sh(A, &format!("docker run --detach --name client-{name} --network {name} box:1"));
+    scene.sh(
+        A,
+        &format!("docker run --detach --name client-{name} --network {name} box:1"),
+    );
     let look_up = format!("docker exec client-{name} getent hosts slow");
 
     assert_eq!(scene.sh(A, &format!("{look_up} || true")), "", "{name}");
@@ -85,14 +103,19 @@ fn a_move_ends_without_the_node(scene: &Scene) {
     scene.await_success(A, "overlay service ls | grep 'moved.*1/1'");
     scene.await_absence(A, "overlay service inspect moved", "overlay.docker.moving");
     let port = format!("{}:8080", scene.0.address(A));
-    let answer = scene.client().exec("curl", &["--noproxy", "*", "--max-time", "10", &port]);
+    let answer = scene
+        .client()
+        .exec("curl", &["--noproxy", "*", "--max-time", "10", &port]);
     assert!(answer.expect("an answer").contains(CLIENT));
 }
 
 /// Docker's rotation ends when the node is removed. Ours takes minutes more.
 fn a_rotation_outlasts_the_config(scene: &Scene) {
     const WARNS: &str = "overlay doctor --format json | grep 'CA and keys are being replaced'";
-    scene.sh(A, "docker node rm --force b; docker swarm ca --rotate --quiet");
+    scene.sh(
+        A,
+        "docker node rm --force b; docker swarm ca --rotate --quiet",
+    );
     scene.await_success(A, WARNS);
     scene.sh(A, "docker config rm overlay-ebpf");
     scene.await_success(A, "docker config inspect overlay-ebpf");
@@ -100,8 +123,11 @@ fn a_rotation_outlasts_the_config(scene: &Scene) {
 }
 
 fn a_restart_needs_no_docker(scene: &Scene) {
-    scene.sh(A, "overlay swarm unlock-key --quiet | grep SWMKEY
-        systemctl kill --signal STOP --kill-who main docker; systemctl restart overlay-agent");
+    scene.sh(
+        A,
+        "overlay swarm unlock-key --quiet | grep SWMKEY
+        systemctl kill --signal STOP --kill-who main docker; systemctl restart overlay-agent",
+    );
     scene.await_success(A, "overlay service ls | grep web-ours");
     scene.sh(A, "systemctl kill --signal CONT --kill-who main docker");
 }

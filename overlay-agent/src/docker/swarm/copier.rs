@@ -118,6 +118,7 @@ mod tests {
             hostname: String::new(),
             role: Role::Manager,
             availability: Availability::Active,
+            is_down: false,
             is_ready: true,
             is_reachable: number != 1,
             is_leader: number == 3,

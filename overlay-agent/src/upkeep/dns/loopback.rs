@@ -256,7 +256,7 @@ fn bind() -> io::Result<Sockets> {
 
 /// A socket stays with the resolver that it was connected to, and nginx keeps its own until it fails.
 fn take_clients() {
-    let dockers = SocketAddr::new(SocketAddr::from(DnsWantedEvents::SERVER).ip(), DNS_PORT);
+    let dockers = SocketAddr::new(DnsWantedEvents::SERVER.ip(), DNS_PORT);
     if let Err(error) = SocketDiagnosis::open().and_then(|mut it| it.end_udp_to(dockers)) {
         warn!(
             error = chain(&error),

@@ -223,14 +223,12 @@ impl Zone {
     /// The name of the service that has this virtual address, or of which there is a live task.
     pub fn service_at(&self, place: Place) -> Option<&str> {
         let names = self.names(place.vni)?;
-        match names.service_at(place.address) {
-            Some(service) => Some(&service.name),
-            None => {
-                let task = names.endpoint(place.address)?.task?;
-                self.service(task.service)
-                    .filter(|_| task.state == TaskState::Running)
-            }
+        if let Some(service) = names.service_at(place.address) {
+            return Some(&service.name);
         }
+        let task = names.endpoint(place.address)?.task?;
+        self.service(task.service)
+            .filter(|_| task.state == TaskState::Running)
     }
 
     /// The service of a virtual address or a task.

@@ -216,6 +216,7 @@ mod tests {
             hostname: format!("n{number}"),
             role,
             availability: Availability::Active,
+            is_down: false,
             is_ready: true,
             is_reachable: role == Role::Manager,
             is_leader: false,

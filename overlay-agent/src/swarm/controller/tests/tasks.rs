@@ -122,7 +122,7 @@ async fn a_node_that_returns_has_the_tasks_that_it_claims_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_docker_only_this_node_uses_its_tasks_until_they_are_given_up() {
+async fn a_task_that_docker_has_given_up_serves_only_while_it_is_healthy() {
     let task = Attachment {
         name: "web.1.t1".to_owned(),
         ..own_task(1)
@@ -130,18 +130,14 @@ async fn without_docker_only_this_node_uses_its_tasks_until_they_are_given_up() 
     let world = World::new(with_service(view(5), of_docker("")), &[task]);
     let announced = || world.announce.take().pop().unwrap();
 
-    world.handle.report_docker(true);
-    assert_eq!(open_tasks(&world).await, [true]);
-    assert!(announced().ends_with("Draining"));
-    world.handle.report_docker(false);
-    world.run_until_idle().await;
-    assert!(announced().ends_with("Running"));
     world.send(SwarmEvent::View(Arc::new(with_service(
         view(6),
         of_docker("t1"),
     ))));
-    assert_eq!(open_tasks(&world).await, [false]);
+    assert_eq!(open_tasks(&world).await, [true]);
     assert!(announced().ends_with("Draining"));
+    world.handle.report(own_task(1).id, TaskState::Unhealthy);
+    assert_eq!(open_tasks(&world).await, [false]);
 }
 
 #[tokio::test(start_paused = true)]
