@@ -239,6 +239,7 @@ fn condition(rest: &[&str], packet: &Packet<'_>) -> (Match, usize) {
             Some((3, Box::new(move |value| Match::from(value == own))))
         }
         ["ct", "original" | "reply", "ip" | "ip6", ..] => Some((4, Box::new(|_| Match::Maybe))),
+        ["ct", "status", "confirmed", ..] => return (packet.is_established.into(), 3),
         // nft lists `--ctstate ESTABLISHED,DNAT` of iptables without the first half.
         ["ct", "status", ..]
             if packet.is_established || packet.forwarded_to == Some(GATEWAY_NAME) =>

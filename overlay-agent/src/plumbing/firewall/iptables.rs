@@ -9,7 +9,8 @@ use super::{
     Opening, incompatible,
     nftables::names,
     placement::{
-        Chains, DOCKER_USER, FORMER_ENDING, ISOLATION, OWN_CHAIN, OWN_ISOLATION, is_former, jumps,
+        Chains, DOCKER_USER, FORMER_ENDING, ISOLATION, OWN_CHAIN, OWN_ISOLATION, OWN_KNOWN,
+        is_former, jumps,
     },
 };
 use crate::plumbing::{
@@ -55,7 +56,7 @@ impl Filter {
                 chain,
             ))
         };
-        let own = [OWN_CHAIN, OWN_ISOLATION].map(|chain| Some((chain, rules(chain)?)));
+        let own = [OWN_CHAIN, OWN_ISOLATION, OWN_KNOWN].map(|chain| Some((chain, rules(chain)?)));
         let chains = Chains {
             forward: rules_of(&listing, "FORWARD"),
             drops: listing.contains("-P FORWARD DROP"),

@@ -11,6 +11,7 @@ pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
 /// Our own chains.
 pub(crate) const OWN_CHAIN: &str = "OVERLAY-FORWARD";
 pub(super) const OWN_ISOLATION: &str = "OVERLAY-ISOLATION";
+pub(super) const OWN_KNOWN: &str = "OVERLAY-CT";
 
 /// Of the rules of 0.4.0.
 pub(super) const FORMER_ENDING: &str = "-m comment --comment overlay -j ACCEPT";
@@ -55,6 +56,17 @@ impl Chains {
             .filter(|_| !self.is_administrators(has_docker_run));
         if let Some(place) = wanted.behind_docker().or(end) {
             wanted.forward.splice(place..place, jumps(OWN_CHAIN));
+            if wanted.forward[..place]
+                .last()
+                .is_some_and(|it| it == "-j DOCKER-FORWARD")
+            {
+                // Docker's chains have let the first packet of such a connection pass, and would cost each further one a tenth.
+                wanted
+                    .forward
+                    .splice(place - 1..place - 1, jumps(OWN_KNOWN));
+                let known = "-m conntrack --ctstatus CONFIRMED -j ACCEPT";
+                wanted.own.insert(OWN_KNOWN, vec![known.to_owned()]);
+            }
             // Docker flushes the first chain when it starts. This keeps unpublished ports closed until the agent follows.
             let isolated = (wanted.isolation.iter()).map(|_| format!("-j {}", ISOLATION[1]));
             wanted.own.insert(
@@ -164,8 +176,9 @@ fn isolation() -> String {
 
 fn is_ours(rule: &String) -> bool {
     rule.contains(NEAR)
-        && (jumps(OWN_CHAIN).contains(rule)
-            || jumps(DOCKER_USER).contains(rule)
+        && ([OWN_CHAIN, OWN_KNOWN, DOCKER_USER]
+            .iter()
+            .any(|it| jumps(it).contains(rule))
             || *rule == isolation()
             || is_former(rule))
 }
@@ -211,10 +224,15 @@ mod tests {
 
     #[test]
     fn beside_docker_they_follow_its_last_jump_or_are_left_out() {
-        for last in ["-j DOCKER-FORWARD", "-o docker0 -j DOCKER"] {
-            let rules = ["-j DOCKER-USER", BAN, last, "-j DROP"];
-            assert_eq!(place(&rules, false, true), Some(3));
-        }
+        let rules = |last| ["-j DOCKER-USER", BAN, last, "-j DROP"];
+        assert_eq!(place(&rules("-o docker0 -j DOCKER"), false, true), Some(3));
+        let of_28 = rules("-j DOCKER-FORWARD");
+        assert_eq!(place(&of_28, false, true), Some(2));
+        let wanted = chains(&of_28, false).with_ours(true).forward;
+        assert_eq!(
+            [&wanted[2..4], &wanted[5..7]],
+            [jumps(OWN_KNOWN), jumps(OWN_CHAIN)]
+        );
         assert_eq!(place(&["-i docker0 -j ACCEPT"], true, true), None);
         assert_eq!(place(&["-j FORWARD_ZONES"], false, true), Some(0));
     }

@@ -3,6 +3,8 @@
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
+use super::chains::set;
+
 /// The kernel replaces lower ports by lower ones.
 const FIRST_UNPRIVILEGED: u16 = 1024;
 
@@ -10,9 +12,9 @@ pub(super) fn rules(own_ports: &BTreeSet<u16>) -> Vec<String> {
     let text = |ports: &RangeInclusive<u16>| format!("{}-{}", ports.start(), ports.end());
     let gaps = gaps(own_ports);
     let longest = gaps.iter().max_by_key(|gap| gap.len()).map(text);
-    let moved = own_ports.iter().flat_map(|port| {
-        (longest.iter()).map(move |ports| format!("udp sport {port} masquerade to :{ports}"))
-    });
+    let moved = longest
+        .iter()
+        .map(|ports| format!("udp sport {} masquerade to :{ports}", set(own_ports)));
     let kept = gaps.iter().map(text);
     let kept = kept.map(|ports| format!("udp sport {ports} masquerade to :{ports}"));
     moved.chain(kept).chain(["masquerade".to_owned()]).collect()
@@ -40,8 +42,7 @@ mod tests {
         assert_eq!(
             rules(&BTreeSet::from([4789, 7946])),
             [
-                "udp sport 4789 masquerade to :7947-65535",
-                "udp sport 7946 masquerade to :7947-65535",
+                "udp sport { 4789, 7946 } masquerade to :7947-65535",
                 "udp sport 1024-4788 masquerade to :1024-4788",
                 "udp sport 4790-7945 masquerade to :4790-7945",
                 "udp sport 7947-65535 masquerade to :7947-65535",
