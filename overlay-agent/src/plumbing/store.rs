@@ -16,9 +16,6 @@ use tracing::warn;
 /// The start of each name in the store. systemd passes all names in one variable of at most 128 KiB, so they are short.
 const PREFIX: &str = "dns-";
 
-/// The only descriptor that is not the DNS server's. It has the prefix, too, so that earlier releases close it.
-pub(crate) const UNLOCK_KEY: &str = "unlock-key";
-
 /// By their names, with the prefix.
 static OPEN: LazyLock<Mutex<BTreeMap<String, OwnedFd>>> = LazyLock::new(|| Mutex::new(passed()));
 
@@ -74,7 +71,7 @@ pub(crate) fn put(name: &str, descriptor: impl AsFd) -> io::Result<()> {
     if let Err(error) = sd_notify::notify_with_fds(&message, &[descriptor]) {
         warn!(
             error = chain(&error),
-            "could not pass a file descriptor to systemd; lookups may fail while the agent restarts"
+            "could not pass a DNS socket to systemd; lookups may fail while the agent restarts"
         );
     }
     Ok(())
@@ -90,21 +87,19 @@ pub(crate) fn remove(name: &str) {
     {
         warn!(
             error = chain(&error),
-            "could not make systemd close a file descriptor"
+            "could not make systemd close a DNS socket"
         );
     }
 }
 
-/// Closes the DNS server's descriptors, so that no query waits for an agent that does not come. Docker's resolver answers then.
+/// Closes all stored descriptors, so that no query waits for an agent that does not come. Docker's resolver answers then.
 pub(crate) fn close_dns_sockets() {
     retain(|_| false);
 }
 
-/// Closes those of them that are not wanted.
+/// Closes the stored descriptors that are not wanted.
 pub(crate) fn retain(is_wanted: impl Fn(&str) -> bool) {
     let names: Vec<String> = OPEN.lock().keys().cloned().collect();
     let stored = names.iter().filter_map(|name| name.strip_prefix(PREFIX));
-    stored
-        .filter(|name| *name != UNLOCK_KEY && !is_wanted(name))
-        .for_each(remove);
+    stored.filter(|name| !is_wanted(name)).for_each(remove);
 }

@@ -180,7 +180,7 @@ async fn start_swarm(
     let (lifecycle, mut failures) = Lifecycle::new(settings.clone(), swarm, planes, reports);
     let lifecycle = Arc::new(lifecycle);
     // Before the first request: the new agent continues where the last one stopped.
-    if let Some(key) = crate::swarm::stored_key::get() {
+    if let Some(key) = crate::swarm::stored_key::get(&settings.run_dir) {
         // The next step reports it if the files stay locked.
         drop(lifecycle.disk().unlock(&key));
     }

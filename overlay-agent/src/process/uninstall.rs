@@ -112,6 +112,7 @@ pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Unin
     for flag in boot::FLAGS {
         flag.clear(run_dir)?;
     }
+    crate::swarm::stored_key::set(run_dir, None);
     drop(locks);
     overlay_files::remove(&socket_path(run_dir))?;
     overlay_files::remove(&run_dir.join(RUN_LOCK))?;

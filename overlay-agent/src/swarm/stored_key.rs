@@ -1,38 +1,39 @@
-//! Keeps the unlock key of a cluster that follows Docker's autolock in systemd's [`store`], so that a restart of the agent needs no
-//! leader of Docker's. A stop of the service empties the store, and so does a reboot.
+//! Keeps the unlock key of a cluster that follows Docker's autolock until the next boot, so that a restart of the agent needs no
+//! leader of Docker's.
 
 use std::{
-    fs::File,
+    fs,
     io::{self, Write as _},
-    os::unix::fs::FileExt as _,
+    path::Path,
 };
 
-use nix::sys::memfd::{MFdFlags, memfd_create};
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use overlay_cluster::lock::Key;
 use tracing::warn;
 
-use crate::plumbing::store::{self, UNLOCK_KEY};
+/// In the run directory.
+const FILE: &str = "unlock-key";
 
-pub(crate) fn get() -> Option<Key> {
-    let mut key = [0; 32];
-    File::from(store::get(UNLOCK_KEY).ok()??)
-        .read_exact_at(&mut key, 0)
-        .ok()?;
-    Some(Key::new(key))
+pub(crate) fn get(run_dir: &Path) -> Option<Key> {
+    Some(Key::new(
+        fs::read(run_dir.join(FILE)).ok()?.try_into().ok()?,
+    ))
 }
 
-pub(crate) fn set(key: Option<&Key>) {
-    if get().as_ref() == key {
-        return;
-    }
-    store::remove(UNLOCK_KEY);
-    if let Some(Err(error)) = key.map(put) {
-        warn!(%error, "could not keep the unlock key; a restart of the agent will need Docker's leader");
+/// It is never written to a disk.
+pub(crate) fn set(run_dir: &Path, key: Option<&Key>) {
+    let key = key.filter(|_| statfs(run_dir).is_ok_and(|it| it.filesystem_type() == TMPFS_MAGIC));
+    let path = run_dir.join(FILE);
+    if get(run_dir).as_ref() != key
+        && let Err(error) = write(&path, key)
+    {
+        warn!(%error, path = %path.display(), "could not update the unlock key for the agent's next start");
     }
 }
 
-fn put(key: &Key) -> io::Result<()> {
-    let mut file = File::from(memfd_create(UNLOCK_KEY, MFdFlags::MFD_CLOEXEC)?);
-    file.write_all(key.expose())?;
-    store::put(UNLOCK_KEY, file)
+fn write(path: &Path, key: Option<&Key>) -> io::Result<()> {
+    match key {
+        Some(key) => overlay_files::create(path)?.write_all(key.expose()),
+        None => fs::remove_file(path),
+    }
 }

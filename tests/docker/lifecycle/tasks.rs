@@ -33,13 +33,8 @@ fn tasks_answer_whenever_those_of_dockers_driver_do() {
     }
     the_first_lookup_has_dockers_order(&scene);
     a_kept_socket_returns_to_the_agent(&scene);
-    assert_eq!(
-        scene.sh(
-            A,
-            "journalctl --unit=docker | grep -i 'port not forwarding.*ovl-' || true"
-        ),
-        ""
-    );
+    // Docker reads this file, and otherwise waits for each interface.
+    scene.sh(A, "grep -vx 0 /sys/class/net/ovl-headroom/bridge/stp_state");
 
     scene.sh(
         A,

@@ -17,7 +17,7 @@ use super::{
     counters::Counters,
     engine::{EngineSockets, Engines},
     exchange::{Question, is_denial, is_knowledge},
-    lookup::{Answer, DnsClient, Resolution, live_service, lookup, rivals},
+    lookup::{Answer, DnsClient, Resolution, live_service, lookup, rivals, withheld},
     quota::{Limits, Quota},
     upstream::{self, Failure, Servers},
     wire::{self, MAX_MESSAGE_SIZE, Parsed, ParsedQuery, header},
@@ -104,6 +104,8 @@ pub(super) struct ForwardRequest {
     rivals: usize,
     /// The service with a live task that the zone has under the name.
     service: Option<Arc<str>>,
+    /// Tasks that do not have the name yet, or any more. Docker's resolver would answer with those of this host.
+    withheld: Vec<IpAddr>,
     /// Whether it must be looked up again when the order of the client's networks is known.
     is_held: bool,
     question: Question,
@@ -198,7 +200,17 @@ impl Responder {
             Transport::Udp => query.max_udp_size,
             Transport::Tcp => MAX_MESSAGE_SIZE,
         };
-        let rivals = rivals(&zone, &client, name);
+        let is_known = matches!(resolution, Resolution::Local(_));
+        let withheld = if is_known {
+            Vec::new()
+        } else {
+            withheld(&zone, &client, name)
+        };
+        let rivals = if withheld.is_empty() {
+            rivals(&zone, &client, name)
+        } else {
+            client.foreign.len()
+        };
         match resolution {
             Resolution::Local(answer) if rivals == 0 && !is_held => {
                 let reply = self.answer(&query, answer, limit);
@@ -217,7 +229,8 @@ impl Responder {
                     query,
                     source,
                     client,
-                    is_held: is_held && matches!(resolution, Resolution::Local(_)),
+                    is_held: is_held && is_known,
+                    withheld,
                     resolution,
                     rivals,
                     limit,
@@ -308,7 +321,15 @@ impl Responder {
             && self.engines.has_come_back(client.namespace, question);
         if !has_come_back && let Some(reply) = self.engines.ask(client, question).await? {
             self.counters.forwarded.add();
-            return Ok(Some(reply));
+            let is_withheld = !request.withheld.is_empty()
+                && wire::addresses(&reply)
+                    .iter()
+                    .any(|it| request.withheld.contains(it));
+            return Ok(if is_withheld {
+                query.denial()
+            } else {
+                Some(reply)
+            });
         }
         Ok(self.forward_to_host(request).await)
     }

@@ -6,8 +6,8 @@
 
 import os
 import socket
+import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 
 PAUSE = 0.3
 
@@ -28,16 +28,17 @@ def ask_docker() -> str:
     return ask("tasks.steady_bound.steady_docker", 0.9)
 
 
-pool = ThreadPoolExecutor(1)
+answers: list[str] = []
 reached = None
 while True:
     control = {ask_docker()}
-    request = pool.submit(ask, "steady_bound.steady_ours", 6)
+    request = threading.Thread(target=lambda: answers.append(ask("steady_bound.steady_ours", 6)))
+    request.start()
     time.sleep(PAUSE)
-    while not request.done():
+    while request.is_alive():
         control.add(ask_docker())
         time.sleep(PAUSE)
-    ours = request.result()
+    ours = answers.pop()
     if ours.startswith("!"):
         control.add(ask_docker())
     task = min(control)

@@ -145,6 +145,13 @@ pub(super) fn rivals(zone: &Zone, client: &DnsClient, name: &str) -> usize {
     })
 }
 
+/// For a name that the zone does not answer, the tasks that would have it if they were live.
+pub(super) fn withheld(zone: &Zone, client: &DnsClient, name: &str) -> Vec<IpAddr> {
+    let holders =
+        VisibleNetworks::new(zone, client).first(name, |_, names, name| names.holders(name));
+    holders.cloned().unwrap_or_default()
+}
+
 /// The full name of the service that a name stands for on the first of the client's networks that has the name, if that service
 /// has a virtual IP and a live task there.
 pub(super) fn live_service(zone: &Zone, client: &DnsClient, name: &str) -> Option<Arc<str>> {

@@ -214,6 +214,11 @@ impl NetworkNames {
         named
     }
 
+    /// The same with tasks that are not live.
+    pub(crate) fn holders(&self, name: &str) -> Option<&Vec<IpAddr>> {
+        self.names.get(name)
+    }
+
     /// The services that a lower-case name stands for.
     pub(crate) fn targets(&self, name: &str) -> Vec<Target<'_>> {
         let by_name = self.services.get(name).into_iter().flatten();

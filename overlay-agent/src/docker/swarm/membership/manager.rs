@@ -100,6 +100,7 @@ impl Membership<'_> {
                 .consensus()
                 .with_state(|it| it.autolock().key.clone());
             stored_key::set(
+                &self.driver.agent.settings.run_dir,
                 key.as_ref()
                     .filter(|_| store.record.autolock == Some(Autolock::Docker)),
             );

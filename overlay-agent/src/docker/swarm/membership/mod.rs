@@ -212,6 +212,9 @@ impl Membership<'_> {
         self.driver
             .is_manager
             .store(own.is_manager, Ordering::Relaxed);
+        if own.is_inactive || own.id.is_some() && !own.is_manager {
+            stored_key::set(&self.driver.agent.settings.run_dir, None);
+        }
         let Some(host) = self.check_node(&own).await? else {
             return Ok(false);
         };
@@ -219,7 +222,6 @@ impl Membership<'_> {
             return Box::pin(self.manage(&engine, &own, host)).await;
         }
         self.managing = Managing::default();
-        stored_key::set(None);
         match self.lifecycle.access() {
             Ok(access) if access.node.local().docker.is_some() => {
                 find_managers(&access, &own).await;
