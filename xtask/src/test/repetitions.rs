@@ -9,6 +9,8 @@ pub(super) const REPETITIONS: &[&str] = &[
     "administrator::generated_day",
     // A pause without Docker, a frozen dockerd, and a trial of Docker's backup.
     "a_cut_link_a_crashed_dockerd_and_a_copy_of_the_managers_disk",
+    // A frozen dockerd, which misses its heartbeats, too.
+    "a_bound_task_answers_while_single_ports_are_cut",
     // The tutorial, and a service that changes its network.
     "manual::a_running_stack_moves",
     // The same on an IPv4 underlay.
