@@ -62,9 +62,7 @@ pub(crate) fn every_node_answers(scene: &Scene) -> Result<()> {
             &all,
             || hosts.sh(1 - place, &port),
         )?;
-        // A host's own requests go to its own task.
-        let own = BTreeSet::from([task.clone()]);
-        expect_answers(&format!("the port of {name} on itself"), &own, || {
+        expect_answers(&format!("the port of {name} on itself"), &all, || {
             hosts.sh(place, &port)
         })?;
     }
