@@ -150,3 +150,17 @@ fn firewalld_needs_no_rule_for_containers() {
     }
     scene.uninstall();
 }
+
+#[test]
+#[ignore = "`cargo xtask test firewalls` makes the hosts"]
+fn a_chain_that_docker_will_not_open_stays_closed_before_docker_starts() {
+    let image = env::var_os("OVERLAY_IMAGE").expect("an image").into();
+    let files = docker::files(image, Some(Binaries::find().expect("programs")));
+    let scene = Scene(Booted::for_test(DOCKER_TREE, &["a", "x"], &files).expect("hosts"));
+    scene.sh(r#"iptables -P FORWARD DROP; mkdir -p /etc/docker; echo '{"iptables": false}' >/etc/docker/daemon.json"#);
+
+    scene.0.start_agents().expect("agents");
+
+    scene.expect(HOST, "ip link show ovgw");
+    assert_eq!(scene.sh("iptables -S FORWARD").trim(), "-P FORWARD DROP");
+}

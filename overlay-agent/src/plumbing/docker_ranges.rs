@@ -26,11 +26,7 @@ impl DockerRanges {
         if bridges == [None; 2] {
             return Ok(Self::default());
         }
-        let text = with_host_files(|| fs::read(SETTINGS).unwrap_or_default()).unwrap_or_default();
-        Ok(Self::new(
-            bridges,
-            &serde_json::from_slice(&text).unwrap_or_default(),
-        ))
+        Ok(Self::new(bridges, &settings()))
     }
 
     fn new([gateway, default]: [Option<IpNet>; 2], settings: &Value) -> Self {
@@ -48,6 +44,12 @@ impl DockerRanges {
             ranges: ranges.map(|it| it.trunc()).collect(),
         }
     }
+}
+
+/// Those of dockerd; null if they cannot be read.
+pub(super) fn settings() -> Value {
+    let text = with_host_files(|| fs::read(SETTINGS).unwrap_or_default()).unwrap_or_default();
+    serde_json::from_slice(&text).unwrap_or_default()
 }
 
 /// The first IPv4 address of a bridge, with its prefix length.

@@ -22,7 +22,11 @@ pub(crate) use self::{
     iptables::{legacy_listings, listings},
     placement::{DOCKER_USER, OWN_CHAIN},
 };
-use super::{docker_ranges::BRIDGES, forwarding, front, rules::DockerRules};
+use super::{
+    docker_ranges::{self, BRIDGES},
+    forwarding, front,
+    rules::DockerRules,
+};
 
 /// The comment of our rule in firewalld's chain, and of all that 0.4.0 has added to others' chains.
 const COMMENT: &str = "overlay";
@@ -43,8 +47,8 @@ pub(crate) struct Opening {
 
 impl Firewall {
     pub(crate) fn read() -> Self {
-        // First, as Docker writes its rules before it creates a bridge.
-        let has_docker_run = has_docker_run();
+        // First, as Docker writes its rules before it creates a bridge. One that will write none need not be waited for.
+        let has_docker_run = has_docker_run() || docker_ranges::settings()["iptables"] == false;
         let known = nftables::list(&["chains"], "chain");
         let filters = Filter::all(known.as_deref());
         let chains = ForwardChain::all(known.unwrap_or_default(), |is_v4| {
