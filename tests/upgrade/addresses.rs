@@ -1,6 +1,11 @@
 //! An upgraded host keeps the addresses that its rules and lists name, until it is told to take Docker's.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
+    time::Duration,
+};
 
 use overlay_tests::{
     Binaries, Session, Swarm, Wiring,
@@ -73,4 +78,40 @@ fn a_host_keeps_its_addresses_until_it_changes_over() {
 
     let [transit, bridge] = [[172, 18, 128, 1], [172, 18, 0, 1]].map(IpAddr::from);
     assert_eq!(sources(&connect()), [transit, bridge, own, other]);
+}
+
+#[test]
+#[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
+fn a_port_with_a_policy_takes_all_clients_during_the_upgrade() {
+    let former = Binaries::former().expect("the earlier release");
+    let session = Session::for_test().expect("a session");
+    let mut swarm =
+        Swarm::besides(session, Wiring::default(), &["a", "x"], 1, &former, "").expect("a swarm");
+    let help = swarm[0].output(&["attach", "--help"]).expect("help");
+    let rule = help.contains("--allow-from").then_some("--allow-from=none");
+    swarm.network("blue", &[]).expect("a network");
+    let options = [&["--publish=8080:80"], rule.as_slice()].concat();
+    let (guest, _) = swarm
+        .guest_with(0, "blue", "one", &options)
+        .expect("a container");
+    let listener = guest.namespace().listen("0.0.0.0:80").expect("a listener");
+    let (client, port) = (
+        swarm[1].namespace().clone(),
+        SocketAddr::new(swarm[0].machine().address(), 8080),
+    );
+    let (stop, stopped) = mpsc::channel::<()>();
+
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            while stopped.recv_timeout(Duration::from_millis(1)) == Err(RecvTimeoutError::Timeout) {
+                let connection = Connection::open(&client, port, &listener).expect("a connection");
+                connection.exchange().expect("an answer");
+            }
+        });
+        let upgrade = swarm
+            .host_mut(0)
+            .restart_with(&Binaries::find().expect("this release"));
+        drop(stop);
+        upgrade.expect("the upgrade");
+    });
 }
