@@ -58,9 +58,10 @@ const LOCK: &str = "swarm/lock.json";
 const ENDPOINT: &str = "endpoints/ID.json";
 
 /// Files that every node can do without.
-const OTHERS: [&str; 4] = [
+const OTHERS: [&str; 5] = [
     "data.lock",
     "endpoints/resting",
+    "legacy-addresses",
     "swarm/encryption.json",
     "swarm/sealed.backup",
 ];
