@@ -27,7 +27,8 @@ impl Record {
 
     /// A damaged file counts as missing. The host then gets the addresses of 0.4.0, which `doctor` reports beside Docker.
     pub(crate) fn read(&self) -> Result<Option<bool>, FileError> {
-        Ok(overlay_files::read(&self.0)?.and_then(|text| str::from_utf8(&text).ok()?.trim().parse().ok()))
+        Ok(overlay_files::read(&self.0)?
+            .and_then(|text| str::from_utf8(&text).ok()?.trim().parse().ok()))
     }
 
     pub(crate) fn write(&self, are_kept: bool) -> Result<(), FileError> {

@@ -4,6 +4,7 @@
 use std::{
     collections::BTreeSet,
     fmt::Write as _,
+    thread,
     time::{Duration, Instant},
 };
 
@@ -180,31 +181,36 @@ pub(super) fn only_running_tasks_answer(scene: &Scene, manager: usize, hosts: &[
 
 /// Returns by how much our driver was later, at most.
 pub(super) fn judge(scene: &Scene, hosts: &[usize], stacks: &[String]) -> Duration {
-    let mut pending: Vec<(&str, Control)> = stacks.iter().map(|it| (it.as_str(), None)).collect();
-    let (began, mut delay) = (Instant::now(), Duration::ZERO);
-    while !pending.is_empty() {
-        pending.retain_mut(|(stack, control)| {
-            let docker = ask_control(scene, hosts, stack, control).map(|since| since.elapsed());
-            let ours = ours_works(scene, hosts, stack);
-            let Ok(late) = docker else {
-                assert!(
-                    began.elapsed() < PATIENCE,
-                    "inconclusive: Docker's own driver fails {stack}: {docker:?}; ours: {ours:?}\n{}",
-                    state(scene, hosts)
-                );
-                return true;
-            };
-            delay = delay.max(late);
-            assert!(
-                late <= LIMIT,
+    // All at once: the probes of one stack must not use up another's minute.
+    thread::scope(|scope| {
+        let threads: Vec<_> = stacks
+            .iter()
+            .map(|it| scope.spawn(|| judge_stack(scene, hosts, it)))
+            .collect();
+        let delays = threads
+            .into_iter()
+            .map(|it| it.join().expect("a stack that works"));
+        delays.max().unwrap_or_default()
+    })
+}
+
+fn judge_stack(scene: &Scene, hosts: &[usize], stack: &str) -> Duration {
+    let (began, mut control) = (Instant::now(), None);
+    loop {
+        let docker = ask_control(scene, hosts, stack, &mut control).map(|since| since.elapsed());
+        match (docker, ours_works(scene, hosts, stack)) {
+            (Ok(late), ours) if late > LIMIT => panic!(
                 "only Docker's driver carries {stack}: {ours:?}\n{}",
                 state(scene, hosts)
-            );
-            ours.is_err()
-        });
-        interrupt::pause(PAUSE).expect("no interruption");
+            ),
+            (Ok(late), Ok(())) => return late,
+            (Err(error), ours) if began.elapsed() > PATIENCE => panic!(
+                "inconclusive: Docker's own driver fails {stack}: {error:#}; ours: {ours:?}\n{}",
+                state(scene, hosts)
+            ),
+            _ => interrupt::pause(PAUSE).expect("no interruption"),
+        }
     }
-    delay
 }
 
 pub(super) fn state(scene: &Scene, hosts: &[usize]) -> String {
