@@ -20,14 +20,14 @@ pub(crate) fn get(run_dir: &Path) -> Option<Key> {
     ))
 }
 
-/// It is never written to a disk.
+/// It is only written to a tmpfs.
 pub(crate) fn set(run_dir: &Path, key: Option<&Key>) {
     let key = key.filter(|_| statfs(run_dir).is_ok_and(|it| it.filesystem_type() == TMPFS_MAGIC));
     let path = run_dir.join(FILE);
     if get(run_dir).as_ref() != key
         && let Err(error) = write(&path, key)
     {
-        warn!(%error, path = %path.display(), "could not update the unlock key for the agent's next start");
+        warn!(%error, path = %path.display(), "could not update the cached unlock key");
     }
 }
 

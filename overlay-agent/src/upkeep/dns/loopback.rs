@@ -71,10 +71,12 @@ pub(super) async fn run(
         tasks: JoinSet::new(),
     };
     let present = shared.directory().list();
+    // Unlike `listens_in`, this closes a single socket that a killed agent has left.
+    let has_sockets = |cookie| matches!(Listener::Loopback(cookie).stored(), Ok(Some(_)));
     shared.names.has_loopback.store(true, Ordering::Relaxed);
     for endpoint in present
         .iter()
-        .filter(|it| it.is_dockers || it.cookie.is_some_and(listens_in))
+        .filter(|it| it.is_dockers || it.cookie.is_some_and(has_sockets))
     {
         servers.start(endpoint);
     }
@@ -260,7 +262,7 @@ fn take_clients() {
     if let Err(error) = SocketDiagnosis::open().and_then(|mut it| it.end_udp_to(dockers)) {
         warn!(
             error = chain(&error),
-            "a program in a container stays connected to Docker's resolver; reload it if it finds no services"
+            "could not close a container's connections to Docker's resolver; reload programs that cannot resolve service names"
         );
     }
 }
