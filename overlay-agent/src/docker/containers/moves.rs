@@ -59,27 +59,16 @@ pub(in crate::docker) async fn configure(
 
 /// Does nothing if the interface has not arrived yet. [`configure`] reports failures.
 pub(in crate::docker) async fn finish_before_start(driver: &DockerDriver, id: &str) {
-    let endpoint = || {
-        driver
-            .agent
-            .plane()
-            .ok()?
-            .shared
-            .directory()
-            .get(id)
-            .cloned()
+    let Ok(plane) = driver.agent.plane() else {
+        return;
     };
+    let endpoint = || plane.shared.directory().get(id).cloned();
     if let Some(waiting) = endpoint().filter(|it| it.cookie.is_none() && it.netns.exists()) {
         let moved = Amendment::Moved(waiting.netns.clone());
         drop(driver.agent.amend(id.to_owned(), moved).await);
     }
-    let (began, has_server) = (
-        Instant::now(),
-        driver
-            .agent
-            .plane()
-            .is_ok_and(|it| it.shared.names.has_loopback.load(Ordering::Relaxed)),
-    );
+    let has_server = plane.shared.names.has_loopback.load(Ordering::Relaxed);
+    let began = Instant::now();
     if let Some(cookie) = endpoint().and_then(|it| it.cookie).filter(|_| has_server) {
         while !listens_in(cookie) && began.elapsed() < LISTEN_TIMEOUT {
             sleep(INTERVALS.0).await;
