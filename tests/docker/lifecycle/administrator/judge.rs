@@ -18,6 +18,9 @@ pub(super) const LIMIT: Duration = Duration::from_mins(1);
 /// After this time without Docker's driver, a run is inconclusive.
 const PATIENCE: Duration = Duration::from_mins(3);
 
+/// How long Docker may take to replace the tasks that ask.
+const REPLACED: Duration = Duration::from_secs(90);
+
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Lets in TCP, but not the UDP that tasks would answer, too.
@@ -170,7 +173,7 @@ pub(super) fn only_running_tasks_answer(scene: &Scene, manager: usize, hosts: &[
         });
         answers.is_ok()
     };
-    interrupt::wait_until(PATIENCE, is_known).expect("no interruption");
+    interrupt::wait_until(REPLACED, is_known).expect("no interruption");
     let (docker, ours) = answers.expect("answers");
     assert!(
         ours.is_subset(&docker),
