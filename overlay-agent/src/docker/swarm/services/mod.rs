@@ -134,6 +134,7 @@ impl<'a> Services<'a> {
             active: BTreeSet::new(),
             ending: Vec::new(),
             running: BTreeMap::new(),
+            down: BTreeSet::new(),
             unannounced: BTreeSet::new(),
         };
         // Without a leader, Docker listed too few networks.
@@ -181,23 +182,23 @@ impl<'a> Services<'a> {
         // After the ending tasks, so that it has their successors.
         let engine = self.engine;
         let moving = survey.moving(view);
-        // Docker lists their tasks as running for ever, and does not wait for them either.
         let nodes = if moving.is_empty() {
             Vec::new()
         } else {
             engine.nodes().await?.objects
         };
-        let down: &BTreeSet<String> = &nodes
+        survey.down = nodes
             .into_iter()
             .filter(|it| it.is_down)
             .map(|it| it.id)
             .collect();
         let listing = stream::iter(moving).map(|service| async move {
             let mut tasks = engine.tasks_of(&service).await?;
-            tasks.retain(|task| task.is_running && !down.contains(&task.node));
+            tasks.retain(|task| task.is_running);
             Ok::<_, EngineError>((service, tasks))
         });
         survey.running = listing.buffer_unordered(MAX_AT_ONCE).try_collect().await?;
+        survey.forget_lost_tasks();
         Ok(Some(survey))
     }
 

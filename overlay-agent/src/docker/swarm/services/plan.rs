@@ -41,6 +41,8 @@ pub(super) struct Survey {
     pub(super) ending: Vec<EngineTask>,
     /// The running tasks of services that [may be moving](Survey::moving), by service.
     pub(super) running: BTreeMap<String, Vec<EngineTask>>,
+    /// The nodes that Docker counts as down, if any service may be moving.
+    pub(super) down: BTreeSet<String>,
     /// The services that [have moved](Survey::moved), but of which no node has announced a running task yet.
     pub(super) unannounced: BTreeSet<ServiceId>,
 }
@@ -77,6 +79,18 @@ impl Survey {
         };
         let services = self.services.objects.iter().filter(may_move);
         services.map(|service| service.id.clone()).collect()
+    }
+
+    /// Docker lists the tasks of a node that is down as running for ever. They only count while an update waits for any other task.
+    pub(super) fn forget_lost_tasks(&mut self) {
+        let is_lost = |task: &EngineTask| self.down.contains(&task.node);
+        for service in &self.services.objects {
+            if let Some(tasks) = self.running.get_mut(&service.id)
+                && !(service.is_updating && tasks.iter().all(is_lost))
+            {
+                tasks.retain(|task| !is_lost(task));
+            }
+        }
     }
 
     /// The services that the cluster still has as moving, although Docker has finished and their tasks run.
@@ -131,6 +145,10 @@ impl Survey {
         let is_yielded = (is_leaving || !foreign.is_empty()) && !is_ours_alone;
         if is_yielded {
             labels.insert(ClusterService::YIELDED.to_owned(), dockers.clone());
+        }
+        // Nothing has moved yet, and these tasks may well answer: they must keep their names.
+        if foreign.is_empty() && ours.iter().any(|task| self.down.contains(&task.node)) {
+            return labels;
         }
         if service.is_updating || is_settling || tasks.iter().any(|task| vnis(task) != wanted) {
             let reached = (is_yielded || !has_rules).then_some(dockers);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_datapath::control::planner::testing::network;
 use overlay_docker::engine::{EngineNetwork, EngineService, EngineTask, Listing, Unreadable};
-use overlay_model::{ClusterService, PublishMode, Vni, policy::STACK, publish};
+use overlay_model::{ClusterService, FoundBy, PublishMode, TaskState, Vni, policy::STACK, publish};
 
 use super::*;
 use crate::docker::swarm::networks::Counterpart;
@@ -62,6 +62,7 @@ fn survey(services: &[EngineService]) -> Survey {
         active: BTreeSet::new(),
         ending: Vec::new(),
         running: BTreeMap::new(),
+        down: BTreeSet::new(),
         unannounced: BTreeSet::new(),
     }
 }
@@ -264,6 +265,27 @@ fn a_service_keeps_a_network_with_its_names_until_its_last_task_there_has_ended(
     moved.ending.remove(0);
     let known = settle(&moved, &mut view).unwrap();
     assert!(known.ending_tasks().eq(["t2"]));
+}
+
+#[test]
+fn the_only_task_keeps_its_network_and_its_names_while_its_node_is_down_in_a_move() {
+    let mut view = empty();
+    settle(&survey(&[web(1, "", &[])]), &mut view);
+    let mut moved = survey(&[web(2, "", &[])]);
+    moved.services.objects[0].is_updating = true;
+    moved.down.insert("silent".to_owned());
+    let mut old = task("old", &["n1"]);
+    old.node = "silent".to_owned();
+    let mut with = |tasks| {
+        moved.running = [(moved.services.objects[0].id.clone(), tasks)].into();
+        moved.forget_lost_tasks();
+        let service = settle(&moved, &mut view).unwrap();
+        let has_names = (service.docker()).gets_traffic(TaskState::Draining, false, FoundBy::Name);
+        (service.networks.contains_key(&vni(1)), has_names)
+    };
+
+    assert_eq!(with(vec![old.clone()]), (true, true));
+    assert_eq!(with(vec![old, task("new", &["n2"])]), (false, false));
 }
 
 #[test]
