@@ -7,7 +7,7 @@ use overlay_tests::interrupt;
 
 use super::{
     history::Step,
-    judge::{LIMIT, state},
+    judge::{LIMIT, PATIENCE, state},
 };
 use crate::{A, AGREED, C, NAMES, Scene};
 
@@ -50,6 +50,20 @@ pub(super) fn start(scene: &Scene) {
 /// Judges the requests since the last call, on the hosts that are members after the step.
 pub(super) fn judge(scene: &Scene, step: Step, members: &[usize], managers: &[usize]) {
     for &host in members {
+        // Without its node, the task does not run.
+        let verdicts: &[&str] = if members.contains(&C) {
+            &["ok", "lost", "late"]
+        } else {
+            &[""]
+        };
+        let has_control = || verdicts.iter().any(|it| ends_with(scene, host, it));
+        assert!(
+            interrupt::wait_until(PATIENCE, has_control).expect("no interruption"),
+            "inconclusive: host {} asks nothing, or Docker's own driver fails: {:?}\n{}",
+            NAMES[host],
+            log(scene, host).lines().last(),
+            state(scene, members)
+        );
         let has_returned = || !ends_with(scene, host, "late") && !ends_with(scene, host, "lost");
         let has_returned = interrupt::wait_until(LIMIT, has_returned).expect("no interruption");
         // The administrator has taken our driver away.
