@@ -18,9 +18,9 @@ use crate::{
     swarm::text,
 };
 
-/// How long an agent may take from its start to its first answer: on an emulated machine, the verifier takes seconds
-/// for each program.
-const READY: Duration = Duration::from_mins(2);
+/// Only ends the wait for an agent that hangs. On a busy emulated machine, the verifier takes up to a minute for the programs, and an
+/// agent with a new table of connections loads them twice.
+const READY: Duration = Duration::from_mins(5);
 
 /// Lines of the log that an error quotes.
 const TAIL: usize = 30;

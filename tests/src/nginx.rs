@@ -17,8 +17,8 @@ use crate::{
 
 pub const PACKAGE: &str = "nginx-light";
 
-/// How long a task may take to answer in its own container.
-const READY: Duration = Duration::from_secs(20);
+/// Only ends the wait for a task that hangs; one that fails is noticed at once.
+const READY: Duration = Duration::from_mins(2);
 
 /// How long a task may take to end after a request: longer than any drain time of a test.
 const DRAINED: Duration = Duration::from_mins(1);
