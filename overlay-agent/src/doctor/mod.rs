@@ -10,6 +10,7 @@ pub(crate) mod engine;
 mod host;
 mod interface_counters;
 mod names;
+mod offload;
 mod outside;
 mod policies;
 mod problems;
@@ -154,6 +155,7 @@ fn this_host(
     checks.push(underlay::address(shared));
     checks.push(underlay::routes(shared));
     checks.push(underlay::encapsulation(shared));
+    checks.extend(offload::cards(shared));
     checks.extend(underlay::ipsec(shared));
     checks.push(underlay::ports(shared));
     checks.extend(underlay::port_addresses(shared));
