@@ -159,6 +159,7 @@ mod tests {
             slots: 1,
             flows: 1,
             new_flows: 1,
+            sockets: 1,
         }
     }
 

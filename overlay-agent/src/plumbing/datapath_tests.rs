@@ -28,6 +28,7 @@ const LIMITS: Limits = Limits {
     slots: 64,
     flows: 16,
     new_flows: 16,
+    sockets: 4096,
 };
 
 /// A namespace with one device, and a run directory whose bpffs is removed on drop.

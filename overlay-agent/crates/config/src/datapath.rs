@@ -29,7 +29,11 @@ const DEFAULT_LIMITS: Limits = Limits {
     slots: 1 << 20,
     flows: 524_288,
     new_flows: 65_536,
+    sockets: 16_384,
 };
+
+/// Replaces that number if containers' sockets are balanced. The kernel allocates 220 bytes for each in advance.
+const BALANCED_SOCKETS: u32 = 131_072;
 
 pub(super) fn port(typed: Option<u64>) -> Result<u16, ValueError> {
     port_at("datapath.port", typed.unwrap_or(DEFAULT_PORT))
@@ -101,7 +105,12 @@ impl Needed {
     }
 }
 
-pub(super) fn limits(typed: &typed::Limits, needed: Needed, errors: &mut ValueErrors) -> Limits {
+pub(super) fn limits(
+    typed: &typed::Limits,
+    needed: Needed,
+    balances_sockets: bool,
+    errors: &mut ValueErrors,
+) -> Limits {
     let Needed {
         routes,
         blocks,
@@ -126,6 +135,11 @@ pub(super) fn limits(typed: &typed::Limits, needed: Needed, errors: &mut ValueEr
         slots: keep("slots", typed.slots, default.slots, 0),
         flows: keep("flows", typed.flows, default.flows, 0),
         new_flows: keep("new_flows", typed.new_flows, default.new_flows, 0),
+        sockets: if balances_sockets {
+            BALANCED_SOCKETS
+        } else {
+            default.sockets
+        },
     }
 }
 

@@ -282,7 +282,8 @@ fn check(
         Some(Cluster::Static(cluster)) => datapath::Needed::by(cluster),
         Some(Cluster::Swarm(_)) | None => datapath::Needed::default(),
     };
-    let limits = datapath::limits(&typed.datapath.limits, needed, errors);
+    let balances_sockets = services::balances_sockets(&typed.services);
+    let limits = datapath::limits(&typed.datapath.limits, needed, balances_sockets, errors);
     let services = services::check(typed.services, errors);
     Some(Settings {
         translated_address: None,

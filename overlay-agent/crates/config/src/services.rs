@@ -16,7 +16,12 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_mins(1);
 const DAY: Duration = Duration::from_hours(24);
 
+pub(super) fn balances_sockets(typed: &typed::Services) -> bool {
+    typed.socket_lb.unwrap_or(typed.packet_lb == Some(false))
+}
+
 pub(super) fn check(typed: typed::Services, errors: &mut ValueErrors) -> Option<Services> {
+    let container_sockets = balances_sockets(&typed);
     let timeouts = typed.timeouts;
     let mut keep = |name, typed, default| errors.keep(timeout(name, typed, default));
     let tcp = keep("tcp", timeouts.tcp, 5 * DAY);
@@ -26,7 +31,7 @@ pub(super) fn check(typed: typed::Services, errors: &mut ValueErrors) -> Option<
     let other = keep("other", timeouts.other, MINUTE);
     Some(Services {
         socket_lb: typed.socket_lb.unwrap_or(true),
-        container_sockets: typed.socket_lb.unwrap_or(typed.packet_lb == Some(false)),
+        container_sockets,
         packet_lb: typed.packet_lb.unwrap_or(true),
         skip_firewall: typed.skip_firewall,
         xdp: typed.xdp,

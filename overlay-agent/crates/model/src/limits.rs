@@ -22,4 +22,6 @@ pub struct Limits {
     pub flows: u32,
     /// Connections in it that are opening or have ended.
     pub new_flows: u32,
+    /// Open sockets that were redirected. It follows from `services.socket_lb`.
+    pub sockets: u32,
 }

@@ -34,6 +34,7 @@ fn defaults_fill_what_the_file_leaves_out() {
         slots: 1 << 20,
         flows: 524_288,
         new_flows: 65_536,
+        sockets: 16_384,
     };
     assert_eq!(settings.limits, limits);
     let network = &desired(&settings).network("blue").unwrap().network;

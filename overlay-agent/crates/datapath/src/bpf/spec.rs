@@ -187,6 +187,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         slots,
         flows,
         new_flows,
+        sockets,
     } = *limits;
     [
         table_spec(Table::Endpoint).sized_with_probes(endpoints, 1),
@@ -213,7 +214,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::Namespace).sized(endpoints),
         MapSpec::lru::<OriginalDestinationKey, OriginalDestination>(
             map::ORIGINAL_DESTINATION,
-            131_072,
+            sockets,
         ),
         MapSpec::new::<u32, Count>(map::REASON_COUNT, MapType::PerCpuArray)
             .declared(REASON_CAPACITY),
@@ -229,7 +230,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::OwnRange),
         table_spec(Table::PortRange).sized(ports),
         table_spec(Table::Client).sized(ports),
-        MapSpec::lru::<SocketDestinationKey, SocketDestination>(map::SOCKET_END, 131_072),
+        MapSpec::lru::<SocketDestinationKey, SocketDestination>(map::SOCKET_END, sockets),
         table_spec(Table::PeerDevice)
             .sized(peers.saturating_mul(UnderlayRoute::MAX_DEVICES as u32)),
         table_spec(Table::Station).sized(endpoints),
@@ -312,6 +313,7 @@ mod tests {
         slots: 64,
         flows: 16,
         new_flows: 16,
+        sockets: 4096,
     };
 
     #[test]
