@@ -4,7 +4,7 @@
 set -euo pipefail
 export LC_ALL=C
 
-node=${1:-} rounds=${2:-7} seconds=${3:-3} stack=overlay-iperf3-$$
+node=${1:-} rounds=${2:-21} seconds=${3:-1} stack=overlay-iperf3-$$
 if [[ ! $node || ! $rounds =~ ^[1-9][0-9]*$ || ! $seconds =~ ^[1-9][0-9]*$ ]]; then
     echo "usage: $0 NODE [ROUNDS [SECONDS]]" >&2
     exit 2
@@ -51,9 +51,23 @@ ratio() {
     awk -v a="$1" -v b="$2" 'NF { print $a / $b }' | summarise '%.2f (%.2f-%.2f)'
 }
 
-# Prints the median of a column in Gbit/s.
-rate() {
-    awk -v a="$1" 'NF { print $a / 1e6 }' | summarise %.3f
+# Prints the median of an expression of awk.
+median() {
+    awk "NF { print $1 }" | summarise %.3f
+}
+
+# Prints for how many hundredths of a second the processors of this host have been busy.
+busy() {
+    awk '{ printf "%.0f", $2 + $3 + $4 + $7 + $8; exit }' /proc/stat
+}
+
+# Prints the same for the other host, for each of the last runs on network $1.
+server_busy() {
+    docker service logs --raw --tail "$rounds" "${stack}_$1-server"
+}
+
+row() {
+    printf '%-16s %-24s %-24s %s\n' "$@"
 }
 
 trap remove EXIT
@@ -70,26 +84,45 @@ for network in "${networks[@]}"; do
     done
 done
 
-row='%-16s %-24s %-24s %s\n'
-# shellcheck disable=SC2059
-table=$(printf "$row" ratio 'overlay-ebpf / overlay' 'overlay-ebpf / host' 'overlay / host')
-# shellcheck disable=SC2059
-medians=$(printf "$row" Gbit/s overlay-ebpf overlay host)
-for case in 'one TCP stream:--length 1M' '8 TCP streams:--length 1M --parallel 8' '64-byte UDP:--udp --bitrate 0 --length 64'; do
+ratios=$(row ratio 'ebpf / docker' 'ebpf / host' 'docker / host')
+medians=$(row Gbit/s ebpf docker host)
+costs=$(row 'CPU s for a GB' ebpf docker host)
+for case in 'one TCP stream:' 'writes of 1 MiB:--length 1M' '8 TCP streams:--length 1M --parallel 8' \
+    '64-byte UDP:--udp --bitrate 0 --length 64'; do
     read -ra options <<<"${case#*:}"
-    runs='' rates=()
+    name=${case%%:*} runs='' rates=() times=()
     for ((round = 1; round <= rounds; round++)); do
-        echo "${case%%:*}: round $round of $rounds" >&2
+        echo "$name: round $round of $rounds" >&2
         for turn in 0 1 2; do
-            place=$(((round + turn) % 3))
+            place=$(((round + turn) % 3)) began=$(busy)
             rates[place]=$(measure "${networks[place]}" --time "$seconds" "${options[@]}")
+            times[place]=$(($(busy) - began))
         done
-        runs+=${rates[*]}$'\n'
+        runs+="${rates[*]} ${times[*]}"$'\n'
     done
-    # shellcheck disable=SC2059
-    table+=$'\n'$(printf "$row" "${case%%:*}" "$(ratio 3 2 <<<"$runs")" "$(ratio 3 1 <<<"$runs")" "$(ratio 2 1 <<<"$runs")")
-    # shellcheck disable=SC2059
-    medians+=$'\n'$(printf "$row" "${case%%:*}" "$(rate 3 <<<"$runs")" "$(rate 2 <<<"$runs")" "$(rate 1 <<<"$runs")")
+    sleep 1
+    # Columns: three rates, three times of this host, three of the other.
+    for network in "${networks[@]}"; do
+        logged=$(server_busy "$network")
+        runs=$(paste <(printf %s "$runs") <(echo "$logged"))
+    done
+    for column in 1 2 3; do
+        gbits[column]=$(median "\$$column / 1e6" <<<"$runs")
+        cost[column]=$(median "(\$($column + 3) + \$($column + 6)) / 100 / (\$$column * $seconds / 8e6)" <<<"$runs")
+    done
+    ratios+=$'\n'$(row "$name" "$(ratio 3 2 <<<"$runs")" "$(ratio 3 1 <<<"$runs")" "$(ratio 2 1 <<<"$runs")")
+    medians+=$'\n'$(row "$name" "${gbits[3]}" "${gbits[2]}" "${gbits[1]}")
+    costs+=$'\n'$(row "$name" "${cost[3]}" "${cost[2]}" "${cost[1]}")
+    # On a full link, the headers of a tunnel cost 4 %.
+    [[ $name != '8 TCP streams' ]] || is_full=$(awk "BEGIN { print (${gbits[3]} > 0.9 * ${gbits[1]} && ${gbits[2]} > 0.9 * ${gbits[1]}) }")
 done
-printf '%s\n\n%s\n\n' "$table" "$medians"
-echo "overlay is Docker's driver. Ratios compare the received rates round by round: median (least-greatest). More is better."
+printf '%s\n\n' "$ratios" "$medians" "$costs"
+echo "docker is Docker's driver, ebpf this one. Ratios compare the received rates round by round: median (least-greatest)."
+echo "CPU is all processor time of both hosts, also for their other work."
+if ((is_full)); then
+    echo "The limit is probably the link: both drivers are as fast as the hosts. Compare their processor time."
+elif [[ $(overlay doctor 2>&1) == *'tunnel offload'* ]]; then
+    echo "The limit is probably the network card; see \"tunnel offload\" in \`overlay doctor\`."
+else
+    echo "The limit is probably the processors, and neither the link nor this host's card."
+fi

@@ -8,7 +8,17 @@ x-client: &client
     placement: {constraints: ["node.id == ${CLIENT_NODE}"]}
 x-server: &server
   <<: *client
-  entrypoint: [iperf3, --server]
+  # After each run, it logs for how many hundredths of a second the processors of its host were busy.
+  entrypoint:
+    - sh
+    - -c
+    - |
+      iperf3 --server --forceflush 2>&1 | while read -r word rest; do
+        read -r cpu user nice system idle waiting irq softirq rest </proc/stat
+        busy=$$((user + nice + system + irq + softirq))
+        case $$word in Accepted) began=$$busy ;; Server) echo $$((busy - began)) ;; esac
+      done
+  logging: {driver: json-file}
   deploy:
     placement: {constraints: ["node.id == ${SERVER_NODE}"]}
 

@@ -127,21 +127,26 @@ fn the_script_for_iperf3_prints_its_ratios_and_leaves_nothing() {
     let script = "bash /usr/share/doc/overlay/examples/iperf3.sh b 2 1";
     let table = scene.sh(A, &format!("IPERF3_IMAGE=box:1 {script}"));
 
-    for case in ["one TCP stream", "8 TCP streams", "64-byte UDP"] {
+    for case in [
+        "one TCP stream",
+        "writes of 1 MiB",
+        "8 TCP streams",
+        "64-byte UDP",
+    ] {
         let row = table.lines().find_map(|line| line.strip_prefix(case));
         let words = row.expect("a row").split([' ', '(', '-', ')']);
         let ratios: Vec<f64> = words.flat_map(str::parse).collect();
         let is_cell = |cell: &[f64]| matches!(cell, [median, least, most] if [least, median, most].is_sorted());
         assert_eq!(ratios.len(), 9, "{table}");
         assert!(ratios.chunks(3).all(is_cell), "{table}");
-        let row = table.lines().rev().find_map(|line| line.strip_prefix(case));
-        let rates: Vec<f64> = row
-            .expect("a row")
-            .split(' ')
-            .flat_map(str::parse)
-            .collect();
-        assert_eq!(rates.len(), 3, "{table}");
+        let rows = table.lines().filter_map(|line| line.strip_prefix(case));
+        let words = rows.skip(1).flat_map(str::split_whitespace);
+        let rates_and_costs: Vec<f64> = words.flat_map(str::parse).collect();
+        assert_eq!(rates_and_costs.len(), 6, "{table}");
+        assert!(rates_and_costs.iter().all(|it| *it > 0.0), "{table}");
     }
+    assert!(table.contains("The limit is"), "{table}");
+    println!("{table}");
     scene.await_success(A, "test -z \"$(docker service ls --quiet)\"");
     for (place, before) in [A, B].into_iter().zip(before) {
         scene.await_success(place, &format!("test \"$({objects})\" = '{before}'"));
