@@ -63,6 +63,8 @@ pub(crate) enum Run {
     CostTcp,
     /// Processor time for small datagrams at a fixed rate.
     CostUdp,
+    /// Processor time for a request to nginx on an open connection, with that of both programs.
+    CostNginx,
     /// Time of each eBPF program for a TCP aggregate or its answer.
     BpfTcp,
     /// Time of each eBPF program for a small datagram.
@@ -91,12 +93,13 @@ pub(crate) enum Metric {
     P50,
     CpuPerGbit,
     CpuPerPacket,
+    CpuPerRequest,
     FromContainer,
     FromUnderlay,
 }
 
 /// In the order of reports.
-const RUNS: [Run; 13] = [
+const RUNS: [Run; 14] = [
     Run::Tcp1,
     Run::Tcp8,
     Run::Bbr1,
@@ -105,6 +108,7 @@ const RUNS: [Run; 13] = [
     Run::Cpu,
     Run::CostTcp,
     Run::CostUdp,
+    Run::CostNginx,
     Run::BpfTcp,
     Run::BpfUdp,
     Run::Nginx,
@@ -123,6 +127,7 @@ impl Run {
             Self::Cpu => "cpu",
             Self::CostTcp => "cost-tcp",
             Self::CostUdp => "cost-udp",
+            Self::CostNginx => "cost-nginx",
             Self::BpfTcp => "bpf-tcp",
             Self::BpfUdp => "bpf-udp",
             Self::Nginx => "nginx",
@@ -133,7 +138,7 @@ impl Run {
 
     /// The Debian packages that it needs besides the usual ones.
     pub(crate) fn packages(self) -> &'static [&'static str] {
-        if matches!(self, Self::Nginx | Self::NginxKeepAlive) {
+        if matches!(self, Self::Nginx | Self::NginxKeepAlive | Self::CostNginx) {
             &["nginx-light", "wrk"]
         } else if matches!(self, Self::Redis) {
             &["redis-server", "redis-tools"]
@@ -144,7 +149,10 @@ impl Run {
 
     /// Whether it is processor time, which idle loops would change.
     pub(crate) fn is_processor_time(self) -> bool {
-        matches!(self, Self::Cpu | Self::CostTcp | Self::CostUdp)
+        matches!(
+            self,
+            Self::Cpu | Self::CostTcp | Self::CostUdp | Self::CostNginx
+        )
     }
 }
 
@@ -155,7 +163,7 @@ impl Case {
             Kind::Sliced(Traffic::Packets) => "small packets",
             Kind::Sliced(Traffic::Flows) => "small packets in 10 000 flows",
             Kind::Sliced(Traffic::Stream128k) => "one TCP stream",
-            Kind::Sliced(Traffic::Stream1m) => "one TCP stream of large writes",
+            Kind::Sliced(Traffic::Stream1m) => "one TCP stream, writes of 1 MiB",
             Kind::Sliced(Traffic::Connections) => "new connections",
             Kind::Sliced(Traffic::Requests) => "small requests",
             Kind::Whole(Run::Tcp1) => "iperf3",
@@ -167,6 +175,7 @@ impl Case {
         let place = match self.location {
             Location::Remote => "between hosts",
             Location::Local => "on one host",
+            Location::Out if self.kind == Kind::Sliced(Traffic::Download) => "from the outside",
             Location::Out => "to the outside",
             Location::In => "at a published port",
             Location::Mesh => "through the routing mesh",
@@ -251,6 +260,7 @@ impl Metric {
             Self::P50 => "p50_us",
             Self::CpuPerGbit => "cpu_s_per_gbit",
             Self::CpuPerPacket => "cpu_us_per_packet",
+            Self::CpuPerRequest => "cpu_us_per_request",
             Self::FromContainer => "from_container_ns",
             Self::FromUnderlay => "from_underlay_ns",
         }
@@ -261,7 +271,7 @@ impl Metric {
         match self {
             Self::Gbps => "Gbit/s",
             Self::Kpps | Self::Connections | Self::Requests => "1000/s",
-            Self::P50 | Self::CpuPerPacket => "us",
+            Self::P50 | Self::CpuPerPacket | Self::CpuPerRequest => "us",
             Self::FromContainer | Self::FromUnderlay => "ns",
             Self::CpuPerGbit => "s/Gbit",
         }

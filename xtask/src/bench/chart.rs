@@ -8,10 +8,10 @@ use super::statistics::Series;
 use crate::files;
 
 /// The end of the label of a ratio of instructions.
-pub(super) const COUNTED: &str = " *";
+pub(super) const COUNTED: &str = ", by instructions";
 
 // Pixels.
-const LABELS: f64 = 440.0;
+const LABELS: f64 = 340.0;
 const BARS: f64 = 340.0;
 const WIDTH: f64 = LABELS + BARS + 50.0;
 const ROW: f64 = 24.0;
@@ -85,8 +85,7 @@ fn draw(mut bars: Vec<Bar>) -> String {
     format!(
         "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {WIDTH} {y}' font-family='sans-serif' font-size='13' fill='#222'>\n\
          <rect width='100%' height='100%' fill='#fff'/>\n\
-         <text x='12' y='22' font-weight='bold'>Speed of overlay relative to its peer: median and range. More is better. \
-         * By counted instructions.</text>\n\
+         <text x='12' y='22' font-weight='bold'>Speed relative to Docker's driver: median and range. More is better.</text>\n\
          {}\n<path d='M{:.0} {}V{y}' stroke='#222' stroke-dasharray='3'/>\n</svg>\n",
         parts.join("\n"),
         x(1.0),

@@ -1,6 +1,12 @@
 //! The load of the machine's processors, which all subjects share.
 
-use std::{fs, path::Path, process::Command, thread, time::Duration};
+use std::{
+    fs,
+    path::Path,
+    process::Command,
+    thread,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result};
 use nix::sys::{
@@ -18,7 +24,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 const IDLE: f64 = 0.9;
 
 /// How long the machine must have been idle.
-const IDLE_PERIOD: Duration = Duration::from_secs(1);
+const IDLE_PERIOD: Duration = Duration::from_millis(250);
 
 /// Processor time since boot, of all processors together, in ticks.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -139,9 +145,10 @@ pub(crate) fn processors() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Waits until the machine was idle for a second, for `idle_timeout` seconds at most. Returns false if it never was.
+/// Waits until the machine was idle for a moment, for `idle_timeout` seconds at most. Returns false if it never was.
 pub(crate) fn wait_until_idle(idle_timeout: u32) -> Result<bool> {
-    for _ in 0..idle_timeout {
+    let began = Instant::now();
+    while began.elapsed().as_secs() < idle_timeout.into() {
         let before = CpuTime::now()?;
         interrupt::pause(IDLE_PERIOD)?;
         if CpuTime::now()?.idle_share_since(before) > IDLE {

@@ -69,6 +69,17 @@ impl Route {
             Run::Cpu => cost_of_tcp(machine::busy_during(|| iperf.tcp_with(1, CUBIC, 0))?),
             Run::CostTcp => cost_of_tcp(machine::used_by(|| iperf.tcp_with(1, CUBIC, TCP_RATE))?),
             Run::CostUdp => cost_of_udp(iperf),
+            Run::CostNginx => {
+                let (rates, used) =
+                    machine::used_by(|| self.measure(Run::NginxKeepAlive, seconds, directory))?;
+                let cost = |(_, thousands): Figure| {
+                    (
+                        Metric::CpuPerRequest,
+                        used * 1e3 / (thousands * f64::from(seconds)),
+                    )
+                };
+                Ok(rates.into_iter().map(cost).collect())
+            }
             Run::BpfTcp => programs::times_during(|| iperf.tcp_with(1, CUBIC, 0)),
             Run::Nginx => applications::nginx(self, "close", seconds, directory),
             Run::NginxKeepAlive => applications::nginx(self, "keep-alive", seconds, directory),

@@ -49,7 +49,7 @@ pub(crate) struct Options {
 
     /// Cases to measure. In slices (the default): packets, flows, round-trip, stream64k, stream128k, stream1m, download,
     /// connections, requests, pool. In whole runs, mostly of iperf3: tcp-1, tcp-8 (CUBIC), bbr-1, bbr-8, udp-64,
-    /// cpu, cost-tcp, cost-udp (CPU time at fixed rates), bpf-tcp, bpf-udp (time per eBPF program), nginx (a
+    /// cpu, cost-tcp, cost-udp (CPU time at fixed rates), cost-nginx, bpf-tcp, bpf-udp (time per eBPF program), nginx (a
     /// connection for each request), nginx-keep-alive, redis. They are
     /// between containers on two hosts, unless they have a prefix: `local-` (on one host), `out-` (to the outside), `in-`
     /// (at a published port), `mesh-` (the same through another node), `own-` (the hosts' own traffic).
@@ -80,11 +80,11 @@ pub(crate) struct Options {
     #[arg(long)]
     awake: bool,
 
-    /// Segment and merge packets on the underlay (GSO and GRO), as network cards do
+    /// Segment and merge packets on the underlay (GSO and GRO), as with a network card without tunnel offload
     #[arg(long)]
     gro: bool,
 
-    /// Add the ratios of all rates to Docker's driver, or else to the bridge or the kernel's overlay, to this SVG
+    /// Add the ratios of all rates to Docker's driver to this SVG
     #[arg(long, value_name = "FILE")]
     chart: Option<PathBuf>,
 
@@ -213,7 +213,7 @@ fn measure(options: &Options, mut names: BTreeSet<Name>, product: &Product) -> R
     }
     add(names)?;
     print(&report, &all);
-    let update = |path| chart::update(path, bars(&report));
+    let update = |path| chart::update(path, bars(&report, options.gro));
     options.chart.as_deref().map_or(Ok(()), update)
 }
 
@@ -226,30 +226,28 @@ fn print(report: &Report, names: &[Name]) {
     report.print(&ratios.collect::<Vec<_>>());
 }
 
-fn bars(report: &Report) -> Vec<Bar> {
+fn bars(report: &Report, is_split: bool) -> Vec<Bar> {
     let pairs = [
         (Name::Driver, Name::Docker),
         (Name::DriverService, Name::DockerService),
         (Name::DriverEncrypted, Name::DockerEncrypted),
-        (Name::Overlay, Name::Bridge),
-        (Name::Overlay, Name::Kernel),
     ];
     let rates = report.rates(&pairs.map(|(ours, other)| (ours.as_str(), other.as_str())));
     let bars = rates.into_iter().filter_map(|(case, baseline, ratios)| {
         let case: Case = case.parse().ok()?;
         let (what, place) = case.in_words();
-        let (peer, place) = match baseline.split_once('-') {
-            Some((peer, "encrypted")) => (peer, "encrypted"),
-            Some((peer, _)) if case.location == Location::Remote => (peer, "through a virtual IP"),
-            Some((peer, _)) => (peer, place),
-            None => (baseline, place),
+        let place = match baseline.split_once('-') {
+            Some((_, "encrypted")) => "encrypted",
+            Some(_) if case.location == Location::Remote => "through a virtual IP",
+            None if is_split && case.location == Location::Remote => "card without tunnel offload",
+            Some(_) | None => place,
         };
         let mark = if guest::is_inside() {
             chart::COUNTED
         } else {
             ""
         };
-        Bar::new(format!("{what}, {place} / {peer}{mark}"), &ratios)
+        Bar::new(format!("{what}, {place}{mark}"), &ratios)
     });
     bars.collect()
 }

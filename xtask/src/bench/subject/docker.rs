@@ -36,7 +36,7 @@ pub(super) fn build(
     package: Option<&Path>,
 ) -> Result<Part<Booted>> {
     let is_service = matches!(name, Name::DockerService | Name::DriverService);
-    if is_service {
+    if !name.is_encrypted() {
         wiring.shape = Shape::Switch;
     }
     let tree = maker.hosts_with_docker(DEFAULT_RELEASE)?;
@@ -68,9 +68,15 @@ pub(super) fn build(
         server: server.clone(),
         address,
     };
+    let outside = || {
+        let switch = hosts.switch()?;
+        switch.ip(&[format!("address add {OUTSIDE}/24 dev switch")])?;
+        // It stands for a real switch. Without the module, there is nothing to turn off.
+        let _missing = switch.sysctl("net.bridge.bridge-nf-call-iptables", "0");
+        anyhow::Ok(switch)
+    };
     let routes = if is_service {
-        let outside = hosts.switch()?;
-        outside.ip(&[format!("address add {OUTSIDE}/24 dev switch")])?;
+        let outside = outside()?;
         let vip = hosts.sh(0, "docker exec $(docker ps -qf name=one) getent hosts far")?;
         let vip = vip.split(' ').next().unwrap_or_default().parse()?;
         let through = |place| anyhow::Ok(route(&outside, &server, hosts.address(place).parse()?));
@@ -82,10 +88,18 @@ pub(super) fn build(
     } else if name.is_encrypted() {
         vec![(Location::Remote, route(&client, &server, address))]
     } else {
-        let (near, near_address) = task(&hosts, 0, "two", "")?;
+        let ports = ["tcp", "udp"]
+            .map(|it| format!("--publish mode=host,published={PORT},target={PORT},protocol={it}"));
+        let (near, near_address) = task(&hosts, 0, "two", &ports.join(" "))?;
+        let outside = outside()?;
         vec![
             (Location::Remote, route(&client, &server, address)),
             (Location::Local, route(&client, &near, near_address)),
+            (Location::Out, route(&client, &outside, OUTSIDE.parse()?)),
+            (
+                Location::In,
+                route(&outside, &near, hosts.address(0).parse()?),
+            ),
         ]
     };
     Ok((hosts, routes))
