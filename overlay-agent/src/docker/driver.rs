@@ -59,9 +59,9 @@ use crate::{
     swarm::{AttachPermit, Plane},
 };
 
-/// How long a call waits for the data plane on a manager of Docker's swarm. `docker swarm init --force-new-cluster` has 15 s
+/// How long calls wait for the data plane on a manager of Docker's swarm. `docker swarm init --force-new-cluster` has 15 s
 /// to end the tasks and then the manager, which alone may take 8 s.
-const MANAGER_TIMEOUT: Duration = Duration::from_secs(6);
+pub(super) const MANAGER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long a call that removes something waits for the data plane. The next comparison removes what is left.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -97,6 +97,8 @@ pub(super) struct DockerDriver {
     /// Since when tasks have been waiting for this node to join.
     pub(super) awaited_since: Mutex<Option<Instant>>,
     pub(super) plane_deadline: Deadlines,
+    /// The same for [`MANAGER_TIMEOUT`].
+    pub(super) manager_deadline: Deadlines,
     /// By Docker's identifier of the network.
     pub(super) network_deadlines: Deadlines,
     /// Keep the networks of reserved addresses here until their endpoints come.
@@ -107,6 +109,8 @@ pub(super) struct DockerDriver {
     pub(super) labelled: Labelled,
     /// The namespaces of containers whose ports come from a label. Docker cannot revoke these ports.
     pub(super) ports_by_label: Mutex<BTreeSet<PathBuf>>,
+    /// The endpoints whose containers ran when the connection to Docker ended, until Docker lists its containers again.
+    pub(super) ran_before: Mutex<BTreeSet<String>>,
     /// The namespaces and networks of starting tasks that are on Docker's ingress network, by endpoint.
     pub(super) closing: Mutex<BTreeMap<String, (PathBuf, Networks)>>,
     /// Networks of containers for which this driver has no record, by Docker's identifier.
@@ -157,10 +161,10 @@ impl DockerDriver {
         let mut started = pin!(started);
         let waited = {
             let mut waiting = pin!(self.plane_deadline.wait("", &mut started));
-            match timeout(MANAGER_TIMEOUT, &mut waiting).await {
-                Ok(waited) => waited,
-                Err(_elapsed) if self.is_manager.load(Ordering::Relaxed) => None,
-                Err(_elapsed) => waiting.await,
+            match self.manager_deadline.wait("", &mut waiting).await {
+                Some(waited) => waited,
+                None if self.is_manager.load(Ordering::Relaxed) => None,
+                None => waiting.await,
             }
         };
         if waited.is_some() {

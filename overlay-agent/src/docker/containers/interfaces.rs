@@ -122,7 +122,8 @@ fn record(driver: &DockerDriver, endpoint: &ContainerEndpoint) -> Result<Endpoin
     Ok(record)
 }
 
-/// Detaches Docker's endpoints that none of the running containers has. Docker gives up on a driver that does not answer.
+/// Detaches Docker's endpoints that none of the running containers has. Docker gives up on a driver that does not answer, and
+/// after a crash it ends its containers without a call.
 /// `asked_s` is when Docker was asked for the list, in seconds since the epoch.
 pub(super) async fn remove_others(
     driver: &DockerDriver,
@@ -137,11 +138,12 @@ pub(super) async fn remove_others(
         .flat_map(|it| &it.endpoints)
         .map(|it| &it.id)
         .collect();
+    let ran_before = std::mem::take(&mut *driver.ran_before.lock());
     let all = plane.shared.directory().all();
     for (id, endpoint) in all {
         if endpoint.is_dockers
             && !listed.contains(&id)
-            && asked_s.abs_diff(endpoint.created) > START_TIME_S
+            && (ran_before.contains(&id) || asked_s.abs_diff(endpoint.created) > START_TIME_S)
         {
             info!(
                 endpoint = endpoint.name,

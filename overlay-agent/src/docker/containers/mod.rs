@@ -641,6 +641,16 @@ impl<'a> Containers<'a> {
     }
 }
 
+impl Drop for Containers<'_> {
+    fn drop(&mut self) {
+        let endpoints = self.known.values().flat_map(|it| &it.endpoints);
+        self.driver
+            .ran_before
+            .lock()
+            .extend(endpoints.map(|it| it.id.clone()));
+    }
+}
+
 /// What is not found has gone with its container.
 fn problem_unless_gone(what: &str, outcome: Result<(), ApiError>) -> Option<Problem> {
     let error = outcome
