@@ -9,7 +9,8 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use overlay_tests::interrupt;
+use overlay_tests::{interrupt, swarm::text};
+use serde_json::{Value, json};
 
 use crate::Scene;
 
@@ -21,7 +22,7 @@ pub(super) const PATIENCE: Duration = Duration::from_mins(3);
 /// How long Docker may take to replace the tasks that ask.
 const REPLACED: Duration = Duration::from_secs(90);
 
-const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE: Duration = Duration::from_secs(2);
 
 /// Lets in TCP, but not the UDP that tasks would answer, too.
 pub(super) const RULE: &str = "any:80";
@@ -45,23 +46,41 @@ END"
 pub(super) struct Task {
     host: usize,
     pub(super) container: String,
+    pid: String,
     address: String,
 }
 
+/// Asks Docker's API. Its command line would take most of the test's processor time.
+fn ask_docker(scene: &Scene, host: usize, path: &str, filters: &Value) -> Result<Value> {
+    let curl = "curl --silent --show-error --fail --get --unix-socket /run/docker.sock";
+    let reply = scene.0[host].sh(&format!(
+        "{curl} --data-urlencode 'filters={filters}' http://docker/{path}"
+    ))?;
+    Ok(serde_json::from_str(&reply)?)
+}
+
 pub(super) fn tasks(scene: &Scene, hosts: &[usize], service: &str) -> Result<Vec<Task>> {
-    let find = format!(
-        "id=$(docker ps --quiet --filter label=com.docker.swarm.service.name={service})
-        docker inspect --format '{{{{(index .NetworkSettings.Networks \"{service}\").IPAddress}}}}' $id; echo $id"
-    );
+    let filters = json!({"label": [format!("com.docker.swarm.service.name={service}")]});
     let task = |&host: &usize| {
-        let found = scene.0[host].sh(&find)?;
-        let found: Vec<&str> = found.split_whitespace().collect();
-        ensure!(found.len() == 2, "host {host} has these tasks: {found:?}");
-        let (address, container) = (found[0].to_owned(), found[1].to_owned());
+        let found = ask_docker(scene, host, "containers/json", &filters)?;
+        let count = found.as_array().map_or(0, Vec::len);
+        ensure!(count == 1, "host {host} has {count} tasks of {service}");
+        let container = text(&found[0], &["Id"])?[..12].to_owned();
+        let details = ask_docker(
+            scene,
+            host,
+            &format!("containers/{container}/json"),
+            &json!({}),
+        )?;
         Ok(Task {
             host,
             container,
-            address,
+            pid: details["State"]["Pid"].to_string(),
+            address: text(
+                &details,
+                &["NetworkSettings", "Networks", service, "IPAddress"],
+            )?
+            .to_owned(),
         })
     };
     hosts.iter().map(task).collect()
@@ -73,8 +92,8 @@ pub(super) fn each_pair(scene: &Scene, tasks: &[Task], script: &str) -> Result<S
     let script = tasks.iter().map(each).collect::<Vec<_>>().join("\n");
     let run = |from: &Task| {
         scene.0[from.host].sh(&format!(
-            "docker exec {} bash -ec '{script}'",
-            from.container
+            "nsenter --target {} --net --mount --uts --pid bash -ec '{script}'",
+            from.pid
         ))
     };
     tasks.iter().map(run).collect()
@@ -131,12 +150,18 @@ fn ours_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
 
 /// The node and the container of each task of the stack `old` that Docker has given up.
 fn given_up(scene: &Scene, manager: usize) -> Result<String> {
-    scene.0[manager].sh(
-        "tasks=$(docker service ps --quiet --filter desired-state=shutdown old_docker old_ours)
-        for task in $tasks; do
-            docker inspect --format '{{.NodeID}} {{with .Status.ContainerStatus}}{{.ContainerID}}{{end}}' $task || true
-        done",
-    )
+    let filters = json!({"desired-state": ["shutdown"], "service": ["old_docker", "old_ours"]});
+    let tasks = ask_docker(scene, manager, "tasks", &filters)?;
+    let line = |task| {
+        let container = text(task, &["Status", "ContainerStatus", "ContainerID"]).ok()?;
+        Some(format!("{} {container}\n", text(task, &["NodeID"]).ok()?))
+    };
+    Ok(tasks
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(line)
+        .collect())
 }
 
 /// The nodes of those tasks `given_up` that answer at a service's names or at its published port.
@@ -180,6 +205,26 @@ pub(super) fn only_running_tasks_answer(scene: &Scene, manager: usize, hosts: &[
         "tasks that Docker has given up answer on the nodes {ours:?}, and with its own driver on {docker:?}\n{}",
         state(scene, hosts)
     );
+}
+
+/// After a forced cluster, the gossip of Docker's workers may only look for the lost manager through which they have joined
+/// ("Failed to join memberlist"). Docker's driver then needs their restart. Ours must work before, so that this cures no fault of ours.
+pub(super) fn revive_control(scene: &Scene, hosts: &[usize], workers: &[usize]) {
+    let began = Instant::now();
+    while let Err(error) = ours_works(scene, hosts, "old") {
+        assert!(
+            began.elapsed() < PATIENCE,
+            "{error:#}\n{}",
+            state(scene, hosts)
+        );
+        interrupt::pause(PAUSE).expect("no interruption");
+    }
+    if ask_control(scene, hosts, "old", &mut None).is_err() {
+        println!("note: Docker's own driver needs a restart of the workers after a forced cluster");
+        for &worker in workers {
+            scene.sh(worker, "systemctl restart docker");
+        }
+    }
 }
 
 /// Returns by how much our driver was later, at most.

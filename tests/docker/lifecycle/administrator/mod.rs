@@ -13,7 +13,7 @@ use overlay_tests::{debian::docker::INSTALL_PACKAGE, interrupt, process, setting
 
 use self::{
     history::{Data, Fault, HOSTS, PORTS, Role, Roles, Secret, Step, generate},
-    judge::{RULE, deploy, judge, only_running_tasks_answer, open_tasks},
+    judge::{RULE, deploy, judge, only_running_tasks_answer, open_tasks, revive_control},
 };
 use crate::{A, AGREED, B, C, NAMES, Scene};
 
@@ -61,6 +61,9 @@ impl Administrator {
             self.remove_former_nodes();
             println!("  took {:.0?}", began.elapsed());
             let (members, managers) = (self.roles.members(), self.roles.with(&[Role::Manager]));
+            if matches!(step, Step::Force(_) | Step::Restore(_)) {
+                revive_control(&self.scene, &members, &self.roles.with(&[Role::Worker]));
+            }
             self.check(&members);
             steady::judge(&self.scene, step, &members, &managers);
         }
