@@ -84,6 +84,14 @@ pub(crate) fn bridges_and_our_networks_are_searched_in_one_order(scene: &Scene) 
             ("web", middle.address(name)),
             ("name=web,gw-priority=1", web.address("web")),
         ] {
+            if other.contains("gw-priority")
+                && !scene
+                    .sh(A, "docker network connect --help")
+                    .contains("gw-priority")
+            {
+                println!("note: this Docker has no gw-priority");
+                continue;
+            }
             let ask =
                 format!("docker run --rm --network {name} --network {other} box:1 dig +short db");
             assert_eq!(scene.sh(A, &ask), expected, "{name} and {other}");

@@ -338,7 +338,7 @@ impl Stack {
     }
 
     pub(crate) fn yaml(&self, variant: &Variant) -> String {
-        let mut file = json!({"version": "3.13"});
+        let mut file = json!({"version": "3.12"});
         for network in &self.networks {
             file["networks"][network.name] = if network.has(NetworkKey::External) {
                 json!({"external": true, "name": network.full_name(variant)})
