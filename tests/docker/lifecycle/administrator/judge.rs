@@ -219,11 +219,17 @@ pub(super) fn revive_control(scene: &Scene, hosts: &[usize], workers: &[usize]) 
         );
         interrupt::pause(PAUSE).expect("no interruption");
     }
-    if ask_control(scene, hosts, "old", &mut None).is_err() {
-        println!("note: Docker's own driver needs a restart of the workers after a forced cluster");
-        for &worker in workers {
-            scene.sh(worker, "systemctl restart docker");
-        }
+    let has_returned = || ask_control(scene, hosts, "old", &mut None).is_ok();
+    if interrupt::wait_until(REPLACED, has_returned).expect("no interruption") {
+        return;
+    }
+    println!("note: Docker's own driver needs a restart of the workers after a forced cluster");
+    for &worker in workers {
+        // A node that registers just as its heartbeat expires can stay down.
+        scene.sh(
+            worker,
+            "systemctl stop docker.socket docker; sleep 20; systemctl start docker",
+        );
     }
 }
 
