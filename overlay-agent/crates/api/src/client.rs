@@ -17,7 +17,7 @@ use super::{
     ApiError, Call, ClientError, ErrorKind,
     connection::{Exchange, exchange},
     error::ErrorBody,
-    event_lines, socket_path,
+    event_lines, socket_path, starting,
     types::Event,
 };
 
@@ -33,6 +33,7 @@ pub struct Client {
     run_dir: PathBuf,
     socket: PathBuf,
     timeout: Duration,
+    waits_for_start: bool,
 }
 
 impl Client {
@@ -41,6 +42,7 @@ impl Client {
             run_dir: run_dir.to_owned(),
             socket: socket_path(run_dir),
             timeout: TIMEOUT,
+            waits_for_start: false,
         }
     }
 
@@ -52,6 +54,23 @@ impl Client {
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
+    }
+
+    /// Lets requests wait some seconds for an agent that is still starting.
+    #[must_use]
+    pub fn waiting_for_start(mut self) -> Self {
+        self.waits_for_start = true;
+        self
+    }
+
+    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Exchange, ClientError> {
+        match exchange(&self.run_dir, &self.socket, request.clone()).await {
+            Err(ClientError::NotRunning { .. }) if self.waits_for_start => {
+                starting::wait(&self.socket).await;
+            }
+            other => return other,
+        }
+        exchange(&self.run_dir, &self.socket, request).await
     }
 
     pub async fn send<C: Call>(&self, mut call: C) -> Result<C::Reply, ClientError> {
@@ -71,7 +90,7 @@ impl Client {
         request: Request<Full<Bytes>>,
     ) -> BoxFuture<'_, Result<Bytes, ClientError>> {
         let whole = async {
-            let exchange = exchange(&self.run_dir, &self.socket, request).await?;
+            let exchange = self.exchange(request).await?;
             self.read(exchange).await
         };
         Box::pin(async {
@@ -88,8 +107,7 @@ impl Client {
         &self,
     ) -> Result<impl Stream<Item = Result<Event, ClientError>> + use<>, ClientError> {
         let request = request(Method::GET, "/monitor", Bytes::new())?;
-        let started =
-            tokio::time::timeout(self.timeout, exchange(&self.run_dir, &self.socket, request));
+        let started = tokio::time::timeout(self.timeout, self.exchange(request));
         let exchange = started.await.map_err(|_elapsed| self.timed_out())??;
         if exchange.response.status() != StatusCode::OK {
             let read = tokio::time::timeout(self.timeout, self.read(exchange));

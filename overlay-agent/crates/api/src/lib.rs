@@ -25,6 +25,7 @@ mod list;
 mod listener;
 pub mod refusals;
 pub mod server;
+mod starting;
 #[cfg(test)]
 mod tests;
 pub mod types;

@@ -21,7 +21,7 @@ pub(super) fn execute(arguments: Arguments) -> anyhow::Result<ExitCode> {
         .enable_all()
         .build()
         .context("could not start the async runtime")?;
-    let client = Client::new(&absolute(&arguments.run_dir, "--run-dir")?);
+    let client = Client::new(&absolute(&arguments.run_dir, "--run-dir")?).waiting_for_start();
     let stdout = if std::io::stdout().is_terminal() {
         Stdout::Terminal
     } else {
