@@ -50,7 +50,7 @@ pub enum Hook {
 
 impl Hook {
     /// The program's name for a number, or `unknown`.
-    pub fn label(number: u32) -> &'static str {
+    pub const fn label(number: u32) -> &'static str {
         use crate::abi::program;
         match number {
             1 => program::FROM_CONTAINER,

@@ -235,6 +235,8 @@ fn run_without_slots(
 
 #[inline(always)]
 fn carry_out(frame: &mut TcFrame, verdict: Verdict, hook: Hook, length: u32) -> Action {
+    #[cfg(feature = "log")]
+    program::count::log::verdict(hook, &verdict, length);
     let is_from_here = hook == Hook::FromContainer;
     let ifindex = verdict.ifindex;
     if let Some(walk) = verdict.walk {

@@ -21,6 +21,7 @@ mod modes;
 mod mtu;
 mod outside;
 mod pinned;
+mod program_log;
 mod published;
 mod refusals;
 mod resolvers;

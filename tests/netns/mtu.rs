@@ -6,7 +6,7 @@ use anyhow::Result;
 use overlay_tests::{
     Counters, Namespace, Pair, Underlay, Wiring, cluster,
     static_config::Encap,
-    traffic::{Capture, Exchange, Fragmentation, Ping, Pinged},
+    traffic::{Capture, Exchange, Fragmentation, Ping, Pinged, segments::packets_for_a_write},
     underlay::{DEVICE, Families, Offloads},
 };
 
@@ -27,6 +27,22 @@ fn a_narrow_underlay_leaves_less_and_a_jumbo_one_more() {
         );
         fits_exactly(&pair, walks_of(Encap::Native), mtu - 50);
     }
+}
+
+#[test]
+fn a_write_of_128_kib_takes_three_packets_instead_of_four() {
+    let pair = Pair::start().expect("a pair");
+    let (from, to) = (pair.one.namespace(), pair.two.namespace());
+    let count = || {
+        pair.targets()
+            .map(|it| packets_for_a_write(from, to, it).expect("a count"))
+    };
+
+    assert_eq!(count(), [3, 3]);
+
+    // A SYN with other options keeps its MSS.
+    from.sysctl("net.ipv4.tcp_sack", "0").expect("no SACK");
+    assert_eq!(count(), [4, 4]);
 }
 
 /// A packet of exactly `mtu` bytes arrives; the container's own kernel refuses one more byte.

@@ -20,7 +20,7 @@ use overlay_common::abi;
 use overlay_tests::{
     Binaries, Counters, Host, Pair, Underlay, Wiring, cluster, eventually, link, names,
     static_config::{Attach, Encap, Interfaces},
-    traffic::{Exchange, Flood},
+    traffic::{Exchange, Flood, segments::packets_for_a_write},
 };
 use serde_json::Value;
 
@@ -106,6 +106,15 @@ fn two_hosts_work_from_the_first_start_to_the_uninstallation() {
     traffic_goes_on_while_agents_are_killed_stopped_and_started(&mut pair);
     host_ipsec::the_hosts_own_ipsec_carries_a_plain_network(&pair);
     nothing_is_left_of_an_uninstalled_agent(&mut pair);
+}
+
+#[test]
+fn a_write_of_128_kib_takes_three_packets() {
+    let pair = Pair::start().expect("a pair");
+    for to in pair.targets() {
+        let packets = packets_for_a_write(pair.one.namespace(), pair.two.namespace(), to);
+        assert_eq!(packets.expect("a count"), 3, "to {to}");
+    }
 }
 
 #[test]

@@ -6,10 +6,22 @@ use crate::build::{self, ToolOptions};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
+    /// Instead, build an object that logs the verdict on each packet, for a debug build of the agent
+    #[arg(long)]
+    log: bool,
+
     #[command(flatten)]
     tooling: ToolOptions,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
+    if options.log {
+        let path = build::logging_ebpf(&options.tooling)?;
+        println!(
+            "start target/debug/overlay-agent with OVERLAY_LOGGING_OBJECT={}",
+            path.display()
+        );
+        return Ok(());
+    }
     build::make_ebpf(&options.tooling)
 }

@@ -6,5 +6,6 @@ pub mod outbound;
 pub mod path_mtu;
 pub mod protection;
 pub mod rate_limit;
+pub mod segment;
 pub mod socket;
 pub mod verdict;

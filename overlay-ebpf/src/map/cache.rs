@@ -1,5 +1,7 @@
 //! The flow cache, and the epochs that invalidate its entries. Each CPU has entries of its own, so none changes while it is read.
 
+use core::ptr::NonNull;
+
 use aya_ebpf::{
     helpers::generated::{bpf_get_smp_processor_id, bpf_jiffies64},
     macros::map,
@@ -39,13 +41,28 @@ impl Bucket {
     }
 
     #[inline(always)]
-    pub(crate) fn entry(self) -> Option<&'static mut Entry> {
+    pub(crate) fn entry(self) -> Option<Cached> {
         // SAFETY: takes no argument.
         let first = unsafe { bpf_get_smp_processor_id() } * SLOTS;
-        let entry = CACHE.get_ptr_mut(first + cache::slot(self.hash, SLOTS))?;
-        // SAFETY: the entry is this CPU's, where programs do not interrupt one another; zeros are valid; and callers use
-        // one entry at a time.
-        Some(unsafe { &mut *entry })
+        NonNull::new(CACHE.get_ptr_mut(first + cache::slot(self.hash, SLOTS))?).map(Cached)
+    }
+}
+
+/// An entry of this CPU, in place. A program has one [`Index`], whose borrow stands for that of all entries.
+#[derive(Clone, Copy)]
+pub(crate) struct Cached(NonNull<Entry>);
+
+impl Cached {
+    #[inline(always)]
+    pub(crate) fn get(self, _index: &Index) -> &Entry {
+        // SAFETY: programs do not interrupt one another on a CPU; zeros are valid; and nobody writes while the index is borrowed.
+        unsafe { self.0.as_ref() }
+    }
+
+    #[inline(always)]
+    pub(crate) fn get_mut(mut self, _index: &mut Index) -> &mut Entry {
+        // SAFETY: the same, and no other reference exists while the index is borrowed mutably.
+        unsafe { self.0.as_mut() }
     }
 }
 

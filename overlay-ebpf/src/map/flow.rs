@@ -15,6 +15,7 @@ use overlay_common::flow::{
     Flow, FlowKey,
     quota::{self, COUNTERS, EVICTED, Pending, Queued},
 };
+use overlay_ebpf::packet::copy::copy;
 
 use super::{
     cache,
@@ -64,6 +65,7 @@ macro_rules! setters {
 }
 
 impl FlowEntry {
+    /// The reference must not be used after a setter.
     #[inline(always)]
     pub(crate) fn flow(self) -> &'static Flow {
         // SAFETY: a valid entry. Programs on other CPUs may write the fields that have a setter meanwhile. If they
@@ -205,9 +207,24 @@ pub(crate) fn mark_table_used() {
     }
 }
 
-/// The oldest element of this CPU's current shard of the queue, which becomes the newest.
+/// Queues a connection in place of the oldest one of this CPU's current shard. `evict` first gets a copy of that one's key and time:
+/// another CPU may overwrite the queue's.
 #[inline(always)]
-pub(crate) fn take_oldest() -> Option<&'static mut Queued> {
+pub(crate) fn replace_oldest(key: &FlowKey, flow: &Flow, evict: impl FnOnce(&FlowKey, u32)) {
+    let Some(place) = take_oldest() else { return };
+    // SAFETY: a valid entry.
+    let Queued {
+        key: oldest, made, ..
+    } = unsafe { *place };
+    evict(&oldest, made);
+    // SAFETY: the same, and no other reference exists.
+    let place = unsafe { &mut *place };
+    copy(key, &mut place.key);
+    place.made = flow.last_seen;
+}
+
+#[inline(always)]
+fn take_oldest() -> Option<*mut Queued> {
     // SAFETY: the entry is this CPU's, and nothing else uses this field.
     let opened = unsafe { &mut (*state::per_cpu().ok()?).opened };
     *opened = opened.wrapping_add(1);
@@ -218,6 +235,5 @@ pub(crate) fn take_oldest() -> Option<&'static mut Queued> {
     let first = unsafe { &mut *FLOW_QUEUE.get_ptr_mut(start)? };
     let place = first.oldest.checked_rem(config::shard_length())?;
     first.oldest = place + 1;
-    // SAFETY: the same; the reference above has ended.
-    Some(unsafe { &mut *FLOW_QUEUE.get_ptr_mut(start + place)? })
+    FLOW_QUEUE.get_ptr_mut(start + place)
 }

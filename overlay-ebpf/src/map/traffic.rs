@@ -1,5 +1,7 @@
 //! What endpoints send and receive, who talks to whom, and what became of connections to services.
 
+use core::ptr::NonNull;
+
 use aya_ebpf::{
     bindings::BPF_F_NO_PREALLOC,
     macros::map,
@@ -28,17 +30,50 @@ static CONNECTION: PerCpuHashMap<TaskKey, Connections> =
 /// This CPU's counters of the endpoint behind an interface. For each packet, the sender's counters are looked up before
 /// the receiver's.
 #[inline(always)]
-pub(crate) fn of(ifindex: u32) -> Option<&'static mut Traffic> {
-    let first = TRAFFIC.get_ptr_mut(slot(ifindex))?;
-    // SAFETY: the entry is this CPU's, where TC programs do not interrupt one another, and the caller has no other
-    // reference.
-    let first = unsafe { &mut *first };
-    if first.ifindex == ifindex {
+pub(crate) fn of(ifindex: u32) -> Option<Counters> {
+    let mut first = Counters(NonNull::new(TRAFFIC.get_ptr_mut(slot(ifindex))?)?);
+    if first.traffic().ifindex == ifindex {
         return Some(first);
     }
-    let other = TRAFFIC_MORE.get_ptr_mut(ifindex)?;
-    // SAFETY: as above; see [`super`]. One packet may be counted for another endpoint.
-    Some(unsafe { &mut *other })
+    NonNull::new(TRAFFIC_MORE.get_ptr_mut(ifindex)?).map(Counters)
+}
+
+/// An entry of `TRAFFIC` or `TRAFFIC_MORE`, in place. No reference to it leaves a method.
+pub(crate) struct Counters(NonNull<Traffic>);
+
+impl Counters {
+    #[inline(always)]
+    fn traffic(&mut self) -> &mut Traffic {
+        // SAFETY: the entry is this CPU's, where TC programs do not interrupt one another, and each method uses one entry. If the
+        // agent removes it meanwhile, one packet may be counted for another endpoint.
+        unsafe { self.0.as_mut() }
+    }
+
+    #[inline(always)]
+    pub(crate) fn add_sent(&mut self, length: u32) {
+        add(&mut self.traffic().sent, length);
+    }
+
+    #[inline(always)]
+    pub(crate) fn add_received(&mut self, length: u32) {
+        add(&mut self.traffic().received, length);
+    }
+
+    #[inline(always)]
+    pub(crate) fn until_sample(&mut self) -> u32 {
+        self.traffic().until_sample
+    }
+
+    #[inline(always)]
+    pub(crate) fn set_until_sample(&mut self, packets: u32) {
+        self.traffic().until_sample = packets;
+    }
+}
+
+#[inline(always)]
+fn add(count: &mut Count, length: u32) {
+    count.packets += 1;
+    count.bytes += u64::from(length);
 }
 
 /// Adds an estimate to what one address has sent to another.

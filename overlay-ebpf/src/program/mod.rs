@@ -3,6 +3,7 @@
 //! | stage | job |
 //! |---|---|
 //! | [`hook`] | where the packet enters; [`receive`] is shared by the hooks for packets from other nodes |
+//! | [`segment`] | lowers the MSS in a SYN of a container |
 //! | [`cache`] | repeats what was done to the previous packet of the flow |
 //! | [`policy`] | applies the rules of an endpoint |
 //! | [`service`], [`mesh`] | choose the task behind a virtual IP or a published port |
@@ -25,6 +26,7 @@ mod parse;
 mod policy;
 mod receive;
 mod respond;
+mod segment;
 mod service;
 
 use overlay_ebpf::packet::frame::Frame;

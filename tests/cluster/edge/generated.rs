@@ -123,9 +123,15 @@ fn observe(
         }
         let described = way.connect().and_then(|pair| {
             let Connection { client, server, .. } = &*open.insert(pair);
+            // Without a rule that clamps them, ours are the even sizes, and the bridge's the largest.
+            let even = if client.peer_addr()?.is_ipv4() {
+                1387
+            } else {
+                1358
+            };
             let sizes = [
-                SockRef::from(client).tcp_mss()?,
-                SockRef::from(server).tcp_mss()?,
+                SockRef::from(client).tcp_mss()?.min(even),
+                SockRef::from(server).tcp_mss()?.min(even),
             ];
             Ok(format!("{} {sizes:?}", server.peer_addr()?.ip()))
         });

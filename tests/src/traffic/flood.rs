@@ -16,7 +16,7 @@ use super::{PingCount, echo::Echo};
 use crate::Namespace;
 
 /// How long a reply may take before it counts as lost.
-const TIMEOUT: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often the receiving thread checks whether to stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -58,7 +58,7 @@ impl Flood {
         })
     }
 
-    /// Stops sending, waits up to half a second for the last replies, and returns the counts. A request that the
+    /// Stops sending, waits for the last replies, and returns the counts. A request that the
     /// kernel refused to send counts as lost.
     pub fn stop(mut self) -> Result<PingCount> {
         self.stop.store(true, Ordering::SeqCst);

@@ -14,6 +14,7 @@ pub mod iperf;
 pub mod ping;
 pub mod raw;
 pub mod requests;
+pub mod segments;
 pub mod sockets;
 pub mod sweep;
 pub mod udp_server;

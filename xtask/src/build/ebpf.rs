@@ -72,12 +72,20 @@ pub(crate) fn ebpf(tooling: &ToolOptions) -> Result<()> {
 /// As [`ebpf`].
 pub(crate) fn make_ebpf(tooling: &ToolOptions) -> Result<()> {
     let _lock = workspace::lock(LOCK)?;
-    let (origin, built) = build(tooling)?;
+    let (origin, built) = build(tooling, &[])?;
     let note = serde_json::to_string_pretty(&origin).context("could not encode JSON")? + "\n";
     let outcome = write_if_changed(&built, &workspace::root().join(OBJECT))?;
     write_if_changed(note.as_bytes(), &workspace::root().join(ORIGIN))?;
     eprintln!("{OBJECT} {outcome}");
     Ok(())
+}
+
+/// Builds an object that logs the fate of each packet, and returns its path. The committed one stays.
+pub(crate) fn logging_ebpf(tooling: &ToolOptions) -> Result<PathBuf> {
+    let _lock = workspace::lock(LOCK)?;
+    let path = workspace::target_dir(LOCK).join("overlay-log.o");
+    write_if_changed(&build(tooling, &["--features=log"])?.1, &path)?;
+    Ok(path)
 }
 
 /// Checks that neither the committed object nor its sources have changed since it was built. That needs no tools.
@@ -98,7 +106,7 @@ pub(crate) fn check_ebpf() -> Result<()> {
 pub(crate) fn compare_ebpf(tooling: &ToolOptions) -> Result<()> {
     let _lock = workspace::lock(LOCK)?;
     let recorded = recorded()?;
-    let (origin, _) = build(tooling)?;
+    let (origin, _) = build(tooling, &[])?;
     if (&recorded.compiler, &recorded.linker) != (&origin.compiler, &origin.linker) {
         eprintln!(
             "skipping the comparison: {OBJECT} was built with {} and {}, but this machine has {} and {}",
@@ -114,10 +122,11 @@ pub(crate) fn compare_ebpf(tooling: &ToolOptions) -> Result<()> {
 }
 
 /// Builds the object, and returns it with its origin.
-fn build(tooling: &ToolOptions) -> Result<(Origin, Vec<u8>)> {
+fn build(tooling: &ToolOptions, options: &[&str]) -> Result<(Origin, Vec<u8>)> {
     let tools = Tools::ready(tooling.install())?;
     let sources = digest()?;
     let mut cargo = tools.cargo("build");
+    cargo.args(options);
     if tooling.offline {
         cargo.arg("--offline");
     }
@@ -199,7 +208,7 @@ pub(crate) fn lint_ebpf(tooling: &ToolOptions) -> Result<()> {
     let _lock = workspace::lock(LOCK)?;
     let tools = Tools::ready(tooling.install())?;
     let mut clippy = tools.clippy(tooling.install())?;
-    clippy.args(["--", "--deny=warnings"]);
+    clippy.args(["--all-features", "--", "--deny=warnings"]);
     process::run("running clippy on the eBPF programs", clippy)
 }
 

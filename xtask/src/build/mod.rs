@@ -11,7 +11,7 @@ use anyhow::Result;
 
 pub(crate) use self::{
     agent::{agent, debug, helper, prebuilt_or, with_tests},
-    ebpf::{check_ebpf, compare_ebpf, ebpf, lint_ebpf, make_ebpf},
+    ebpf::{check_ebpf, compare_ebpf, ebpf, lint_ebpf, logging_ebpf, make_ebpf},
     musl::Musl,
     tool::install_tool,
 };

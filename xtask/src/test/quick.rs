@@ -7,6 +7,7 @@ pub(super) const FEATURES: &[&str] = &[
     "walks::the_kernels_device_encapsulates_on_an_ipv6",
     "walks::containers_of_one_host",
     "interop::every_size_crosses_natively_on_an_ipv4",
+    "three_packets_instead_of_four",
     "a_busy_flow_reaches_the_next_holder",
     // Protection.
     "networks_with_the_same_addresses_are_isolated",

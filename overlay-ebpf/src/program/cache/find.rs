@@ -3,7 +3,7 @@
 use overlay_common::{address::Address, encryption, reason::Reason};
 use overlay_ebpf::{
     arrival::underlay::{self, INNER_V4, INNER_V6, Outer},
-    decision::cache::{self, Arrival, Entry, Generation, OUTSIDE_RECEIVER, ParsedHeaders, Scope},
+    decision::cache::{self, Arrival, Generation, OUTSIDE_RECEIVER, ParsedHeaders, Scope},
     departure::ecn,
     packet::header::{ETHERTYPE_IPV4, Ethernet},
 };
@@ -12,7 +12,7 @@ use super::{Lookup, Miss};
 use crate::{
     map::{
         self,
-        cache::{Bucket, Index},
+        cache::{Bucket, Cached, Index},
         config,
         state::{Slot, barrier},
     },
@@ -28,11 +28,7 @@ const HEADERS_V6: u32 = 74;
 
 /// The valid entry for a packet without outer headers. Sets `miss` if there is none, or if the entry needs conntrack.
 #[inline(always)]
-pub(super) fn plain(
-    frame: &TcFrame,
-    index: &Index,
-    miss: &mut Option<Miss>,
-) -> Option<&'static mut Entry> {
+pub(super) fn plain(frame: &TcFrame, index: &mut Index, miss: &mut Option<Miss>) -> Option<Cached> {
     if is_v4(frame, 0) {
         of_family::<0, true>(frame, index, miss)
     } else {
@@ -44,9 +40,9 @@ pub(super) fn plain(
 #[inline(always)]
 pub(super) fn vxlan(
     frame: &mut TcFrame,
-    index: &Index,
+    index: &mut Index,
     miss: &mut Option<Miss>,
-) -> Option<&'static mut Entry> {
+) -> Option<Cached> {
     // The verifier knows the address, and skips IPv6 on other nodes.
     if config::local_ipv6().is_unspecified() || is_v4(frame, 0) {
         behind::<INNER_V4>(frame, index, miss)
@@ -70,9 +66,9 @@ pub(super) fn read<const AT: usize>(frame: &TcFrame, headers: &mut ParsedHeaders
 #[inline(always)]
 fn behind<const AT: usize>(
     frame: &mut TcFrame,
-    index: &Index,
+    index: &mut Index,
     miss: &mut Option<Miss>,
-) -> Option<&'static mut Entry> {
+) -> Option<Cached> {
     pull(frame, AT as u32 + HEADERS_V4);
     if is_v4(frame, AT) {
         return of_family::<AT, true>(frame, index, miss);
@@ -84,9 +80,9 @@ fn behind<const AT: usize>(
 #[inline(never)]
 fn of_family<const AT: usize, const IS_V4: bool>(
     frame: &TcFrame,
-    index: &Index,
+    index: &mut Index,
     miss: &mut Option<Miss>,
-) -> Option<&'static mut Entry> {
+) -> Option<Cached> {
     let arrival = match AT {
         0 => arrival(frame),
         _ => vxlan_arrival(frame, AT == INNER_V4)?,
@@ -94,7 +90,7 @@ fn of_family<const AT: usize, const IS_V4: bool>(
     let headers = cache::read::<_, AT, IS_V4>(frame, &arrival)?;
     let pair = of_scope(index, &headers, Scope::Pair, 0);
     match pair {
-        Some(entry) if entry.tracking.needs == 0 => return Some(entry),
+        Some(entry) if entry.get(index).tracking.needs == 0 => return Some(entry),
         Some(_) => {}
         None => {
             if let Some(entry) = of_scope(index, &headers, Scope::Flow, 0) {
@@ -112,13 +108,13 @@ fn of_family<const AT: usize, const IS_V4: bool>(
 /// Tracks the connection of a packet whose two addresses have the entry `pair`, and finds the entry for that connection.
 #[inline(never)]
 pub(super) fn of_connection(
-    pair: &'static mut Entry,
-    index: &Index,
+    pair: Cached,
+    index: &mut Index,
     lookup: &mut Lookup,
     slot: &mut Slot<Connection>,
-) -> Option<&'static mut Entry> {
+) -> Option<Cached> {
     let headers = &lookup.miss.as_ref()?.headers;
-    let connection = slot.set(Connection::of(headers, &pair.tracking));
+    let connection = slot.set(Connection::of(headers, &pair.get(index).tracking));
     barrier();
     if connection.tracking.needs & OUTSIDE_RECEIVER != 0 {
         if cached::track_to_outside(connection, headers.hops) {
@@ -126,29 +122,30 @@ pub(super) fn of_connection(
         }
         return of_scope(index, headers, Scope::Flow, 0);
     }
-    let is_direct = pair.tracking.backend == 0;
+    let is_direct = pair.get(index).tracking.backend == 0;
     if !cached::track(connection, is_direct, &mut lookup.needs_ingress_policy) {
         return None;
     }
     barrier();
     let tracking = &connection.tracking;
-    if pair.tracking.has_task_of(tracking) {
+    if pair.get(index).tracking.has_task_of(tracking) {
         return Some(pair);
     }
     of_scope(index, headers, Scope::Task, tracking.backend)
-        .filter(|entry| entry.tracking.has_task_of(tracking))
+        .filter(|entry| entry.get(index).tracking.has_task_of(tracking))
 }
 
 #[inline(always)]
 fn of_scope(
-    index: &Index,
+    index: &mut Index,
     headers: &ParsedHeaders,
     scope: Scope,
     backend: u32,
-) -> Option<&'static mut Entry> {
+) -> Option<Cached> {
     let bucket =
         Some(Bucket::of(&headers.key, scope, backend)).filter(|it| index.may_match(*it))?;
-    let entry = bucket.entry().filter(|it| it.matches(headers, scope))?;
+    let cached = bucket.entry()?;
+    let entry = Some(cached.get_mut(index)).filter(|it| it.matches(headers, scope))?;
     let now = map::cache::generation(&headers.key.flow, scope);
     if !entry.is_valid_for(headers, scope, &now, map::cache::lifetime()) {
         // Later packets would overtake this one if it passes the host's kernel.
@@ -156,7 +153,7 @@ fn of_scope(
         return None;
     }
     entry.class = headers.class;
-    Some(entry)
+    Some(cached)
 }
 
 #[inline(always)]

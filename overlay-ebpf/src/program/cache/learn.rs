@@ -104,25 +104,27 @@ fn may_skip_rules(miss: &Miss, verdict: &Verdict, hints: &mut Hints) -> bool {
 
 /// Takes the bucket for a packet. `None` if another flow uses the bucket, or if its entry is complete already.
 #[inline(never)]
-fn claim(miss: &Miss, hints: &mut Hints, index: &mut Index) -> Option<&'static mut Entry> {
+fn claim<'a>(miss: &Miss, hints: &mut Hints, index: &'a mut Index) -> Option<&'a mut Entry> {
     let (headers, now, lifetime) = (&miss.headers, &miss.generation, map::cache::lifetime());
     if hints.scope == Scope::Flow {
         hints.tracking.needs = 0;
     } else {
-        let pair = Bucket::of(&headers.key, Scope::Pair, 0).entry()?;
+        let pair = Bucket::of(&headers.key, Scope::Pair, 0).entry()?.get(index);
         if pair.is_in_use(now, lifetime) && !pair.tracking.has_task_of(&hints.tracking) {
             hints.scope = Scope::Task;
         }
     }
     barrier();
     let bucket = Bucket::of(&headers.key, hints.scope, hints.tracking.backend);
-    let entry = bucket.entry()?;
+    let cached = bucket.entry()?;
+    let entry = cached.get(index);
     barrier();
     let is_own = matches(entry, miss, hints);
     if is_own && is_complete(entry, miss, hints) || !is_own && entry.is_in_use(now, lifetime) {
         return None;
     }
     index.insert(bucket);
+    let entry = cached.get_mut(index);
     entry.begin(headers, hints.scope, is_own, now, lifetime);
     copy(&hints.tracking, &mut entry.tracking);
     Some(entry)

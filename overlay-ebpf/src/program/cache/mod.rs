@@ -123,12 +123,13 @@ pub(super) fn lookup_or_decide(
         PacketClass::Vxlan => find::vxlan(frame, index, &mut lookup.miss),
     };
     let entry = match entry {
-        Some(pair) if pair.tracking.needs != 0 => {
+        Some(pair) if pair.get(index).tracking.needs != 0 => {
             find::of_connection(pair, index, lookup, &mut slots.connection)
         }
         entry => entry,
     };
     if let Some(entry) = entry {
+        let entry = entry.get_mut(index);
         if replay::replay(frame, entry, &mut slots.transport)? == Replay::Done {
             let mut verdict = entry.verdict;
             if lookup.needs_ingress_policy {

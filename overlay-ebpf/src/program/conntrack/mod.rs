@@ -9,11 +9,10 @@ use overlay_common::{
     flow::{
         Flow, FlowKey,
         progress::{self, ConnState},
-        quota::{self, Queued, QuotaHolder},
+        quota::{self, QuotaHolder},
     },
     policy::{ALLOWED_BY_RECEIVER, ALLOWED_BY_SENDER, EPOCH_STEP},
 };
-use overlay_ebpf::packet::copy::copy;
 use zerocopy::FromZeros as _;
 
 use crate::map::{
@@ -33,11 +32,7 @@ pub(super) enum Direction {
 /// Inserts the first entry of a connection. False if the quota is used up.
 #[inline(never)]
 pub(super) fn insert(key: &FlowKey, flow: &Flow) -> bool {
-    if let Some(oldest) = map::flow::take_oldest() {
-        evict(oldest);
-        copy(key, &mut oldest.key);
-        oldest.made = flow.last_seen;
-    }
+    map::flow::replace_oldest(key, flow, evict);
     map::flow::mark_table_used();
     let counter = counter(key, flow);
     // The flow cache may have an entry for an earlier connection with the same ports.
@@ -76,18 +71,16 @@ fn counter(key: &FlowKey, flow: &Flow) -> u32 {
 
 /// Removes a queued connection, unless it is established.
 #[inline(always)]
-fn evict(queued: &Queued) {
-    // A copy, because another CPU may overwrite the queue's.
-    let Queued { key, made, .. } = *queued;
-    let Some(entry) = lookup(&key) else {
+fn evict(key: &FlowKey, made: u32) {
+    let Some(entry) = lookup(key) else {
         return;
     };
-    let (state, last_seen) = (state(entry, &key), entry.flow().last_seen);
+    let (state, last_seen) = (state(entry, key), entry.flow().last_seen);
     // A later connection may have the same key, and have its first or last packets on their way.
     let is_quiet = last_seen <= made || state == ConnState::Ended && now() > last_seen + 1;
     if state.is_evictable() && is_quiet {
         map::flow::count_evicted((state == ConnState::Opening).into());
-        remove(entry, &key);
+        remove(entry, key);
     }
 }
 

@@ -64,6 +64,8 @@ pub(crate) fn drop_in_xdp(frame: &XdpFrame, reason: Reason, length: u32) {
 
 #[inline(always)]
 fn count(reason: Reason, hook: Hook, (ifindex, length): (u32, u32), read: impl FnOnce(&mut Event)) {
+    #[cfg(feature = "log")]
+    super::log::drop(hook, reason, length);
     let count = counter::count_reason(reason, length);
     let sample = config::event_sample();
     if sample == 0 || !count.is_multiple_of(u64::from(sample)) {

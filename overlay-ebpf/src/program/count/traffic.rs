@@ -4,7 +4,7 @@ use overlay_common::{
     address::Address,
     interface::Interface,
     reason::Reason,
-    traffic::{Connections, SAMPLE, TalkKey, TaskKey, Traffic},
+    traffic::{Connections, SAMPLE, TalkKey, TaskKey},
     walk::Count,
 };
 use overlay_ebpf::{
@@ -19,7 +19,7 @@ use crate::{
     context,
     map::{
         self,
-        traffic::{add_talk, with_connections},
+        traffic::{Counters, add_talk, with_connections},
     },
     program::TcFrame,
 };
@@ -29,11 +29,11 @@ use crate::{
 #[inline(always)]
 pub(crate) fn count_sent(frame: &TcFrame, length: u32) {
     let ifindex = frame.0.ifindex();
-    let Some(traffic) = map::traffic::of(ifindex) else {
+    let Some(mut traffic) = map::traffic::of(ifindex) else {
         return;
     };
-    add(&mut traffic.sent, length);
-    if is_due(traffic) {
+    traffic.add_sent(length);
+    if is_due(&mut traffic) {
         sample(frame, ifindex, length, Direction::Sent);
     }
 }
@@ -43,11 +43,11 @@ pub(crate) fn count_sent(frame: &TcFrame, length: u32) {
 #[inline(always)]
 pub(crate) fn count_received(frame: &TcFrame, ifindex: u32, is_from_here: bool) {
     let length = frame.0.length();
-    let Some(traffic) = map::traffic::of(ifindex) else {
+    let Some(mut traffic) = map::traffic::of(ifindex) else {
         return;
     };
-    add(&mut traffic.received, length);
-    if !is_from_here && is_due(traffic) {
+    traffic.add_received(length);
+    if !is_from_here && is_due(&mut traffic) {
         sample(frame, ifindex, length, Direction::Received);
     }
 }
@@ -89,17 +89,11 @@ enum Direction {
     Received,
 }
 
-#[inline(always)]
-fn add(count: &mut Count, length: u32) {
-    count.packets += 1;
-    count.bytes += u64::from(length);
-}
-
 /// Whether [`sample`] must be called for this packet. It is also called for the first one that this CPU counts.
 #[inline(always)]
-fn is_due(traffic: &mut Traffic) -> bool {
-    let left = traffic.until_sample;
-    traffic.until_sample = left.wrapping_sub(1);
+fn is_due(traffic: &mut Counters) -> bool {
+    let left = traffic.until_sample();
+    traffic.set_until_sample(left.wrapping_sub(1));
     left <= 1
 }
 
@@ -113,11 +107,11 @@ fn interval() -> u32 {
 /// Adds a packet to what two addresses have sent to each other, weighted for the packets that were not sampled.
 #[inline(never)]
 fn sample(frame: &TcFrame, ifindex: u32, length: u32, direction: Direction) {
-    let Some(traffic) = map::traffic::of(ifindex) else {
+    let Some(mut traffic) = map::traffic::of(ifindex) else {
         return;
     };
-    let is_first = traffic.until_sample != 0;
-    traffic.until_sample = interval();
+    let is_first = traffic.until_sample() != 0;
+    traffic.set_until_sample(interval());
     if is_first {
         return;
     }

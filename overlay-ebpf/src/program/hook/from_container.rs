@@ -50,7 +50,7 @@ use crate::{
         outlined::{outlined, outlined_into},
         parse::{self, Parsed},
         policy::{self, PolicyVerdict},
-        respond,
+        respond, segment,
         service::{self, Request},
     },
 };
@@ -105,6 +105,7 @@ pub(crate) fn decide(
     slots: &mut Slots,
     index: &mut map::cache::Index,
 ) -> Result<Verdict, Reason> {
+    segment::clamp(frame)?;
     let (class, full) = (cache::classify_at_container(frame), &mut slots.full_path);
     cache::lookup_or_decide(
         frame,

@@ -204,7 +204,7 @@ pub(in crate::program) fn track_reply(
         return None;
     }
     conntrack::update(entry, Direction::Own, key.protocol(), headers.tcp_flags);
-    NonZeroU16::new(u16::from_ne_bytes(flow.server_port))
+    NonZeroU16::new(u16::from_ne_bytes(entry.flow().server_port))
 }
 
 /// Gives a reply the front address and `port` from [`track_reply`] as its source, and passes it to the host at `ovgw`.

@@ -19,7 +19,7 @@ use overlay_common::{
 };
 use overlay_model::{EncryptionMark, Limits};
 
-use super::{Error, Pins, SocketHooks, cache, object::OBJECT, processors, spec};
+use super::{Error, Pins, SocketHooks, cache, object, processors, spec};
 use crate::control::{Program, SocketCall};
 
 /// What the programs are loaded with.
@@ -174,8 +174,8 @@ fn open(
             loader.map_pin_path(name, path);
         }
     }
-    let ebpf = loader
-        .load(OBJECT)
+    let mut ebpf = loader
+        .load(&object::read()?)
         .map_err(|source| Error::Object { source })?;
     for spec in &specs {
         let info = MapInfo::from_pin(pins.map(spec.name)).map_err(|source| Error::Map {
@@ -185,6 +185,7 @@ fn open(
         })?;
         spec.check(&info)?;
     }
+    object::show_log(&mut ebpf);
     Ok(ebpf)
 }
 

@@ -17,7 +17,7 @@ use super::{
     DatapathConfig, Error, Pins,
     attach::cgroup::SocketProgram,
     load::{self, ON_DEMAND, program_name},
-    object::OBJECT,
+    object,
     spec::Fnv,
     takeover,
 };
@@ -167,7 +167,7 @@ fn fingerprint(
     has_earlier_flows: bool,
 ) -> Result<String, Error> {
     let mut hash = Fnv::new();
-    hash.write(OBJECT);
+    hash.write(&object::identity());
     hash.write(config.encode(has_earlier_flows).as_bytes());
     hash.write(&[config.sockets.is_some().into(), config.xdp.into()]);
     for id in pinned_programs(pins)?.into_values() {

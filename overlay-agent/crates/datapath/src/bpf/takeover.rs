@@ -225,6 +225,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn values_of_another_layout_are_converted() {
         let mut spec = MapSpec::new::<u64, [u8; 6]>("TEST", MapType::Hash);
         spec.conversions = CONVERSIONS;
@@ -248,6 +249,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn omitted_entries_are_counted() {
         let (from, to) = (map(MapType::Hash, 4, 8), map(MapType::Hash, 4, 2));
         (0..5).for_each(|number| put(&from, &key(number), b"full"));
@@ -264,6 +266,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn prefixes_of_all_lengths_are_copied() {
         let prefix = |length: u32, address: [u8; 4]| {
             let mut key = length.to_ne_bytes().to_vec();
@@ -293,6 +296,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn counters_of_all_cpus_are_copied_unless_they_have_begun_to_count() {
         let (from, to) = (
             array(MapType::PerCpuArray, 2),

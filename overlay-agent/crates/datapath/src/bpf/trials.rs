@@ -136,6 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root"]
     fn what_every_supported_kernel_has_is_found() {
         assert!(unwritten_stack().unwrap());
         assert!(ethernet_encapsulation().unwrap());
@@ -143,6 +144,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn an_unknown_flag_and_a_refused_program_are_no_errors() {
         assert!(!adjusts_room(OUTER, [1 << 30, 0]).unwrap());
         assert!(!loads(XDP, 1 << 30, &[set(0, 0), EXIT]).unwrap());
