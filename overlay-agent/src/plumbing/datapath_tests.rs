@@ -123,6 +123,7 @@ fn remove_filters(host: &Host) -> usize {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_kernel_does_what_a_data_plane_must() {
     for mode in [Attach::Auto, Attach::Clsact] {
         Host::new().run(|host| {
@@ -138,6 +139,7 @@ fn the_kernel_does_what_a_data_plane_must() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_next_agent_finds_what_this_one_wrote_and_attached() {
     for mode in [Attach::Auto, Attach::Clsact] {
         Host::new().run(|host| {
@@ -162,6 +164,7 @@ fn the_next_agent_finds_what_this_one_wrote_and_attached() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn programs_are_loaded_again_only_when_they_would_be_others() {
     for mode in [Attach::Auto, Attach::Clsact] {
         Host::new().run(|host| {
@@ -195,6 +198,7 @@ fn tables(host: &Host, limits: &Limits) -> Result<KernelInspector, bpf::Error> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn other_sizes_make_other_maps_with_the_same_entries_under_the_same_links() {
     Host::new().run(|host| {
         let row = peer_address(9);
@@ -235,6 +239,7 @@ fn other_sizes_make_other_maps_with_the_same_entries_under_the_same_links() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_table_that_cannot_hold_its_entries_is_refused_and_nothing_changes() {
     Host::new().run(|host| {
         let rows = [1, 2, 3].map(peer_address);
@@ -257,6 +262,7 @@ fn a_table_that_cannot_hold_its_entries_is_refused_and_nothing_changes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_table_is_reported() {
     Host::new().run(|host| {
         let mut datapath = host.load(Attach::Auto, LIMITS);
@@ -275,6 +281,7 @@ fn a_full_table_is_reported() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_missing_device_is_distinguished_from_other_failures() {
     for mode in [Attach::Auto, Attach::Clsact] {
         Host::new().run(|host| {
@@ -298,6 +305,7 @@ fn a_missing_device_is_distinguished_from_other_failures() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn another_attach_mode_replaces_the_first_one() {
     Host::new().run(|host| {
         host.load(Attach::Clsact, LIMITS)
@@ -326,6 +334,7 @@ fn another_attach_mode_replaces_the_first_one() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_qdisc_that_others_use_stays() {
     Host::new().run(|host| {
         let mut socket = Socket::open().unwrap();
@@ -344,6 +353,7 @@ fn a_qdisc_that_others_use_stays() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn counters_begin_at_zero() {
     Host::new().run(|host| {
         drop(host.load(Attach::Auto, LIMITS));

@@ -132,6 +132,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn the_host_keeps_the_ports_that_it_reserved_itself() {
         let run_dir = tempfile::tempdir().unwrap();
         let namespace = Namespace::create().expect("creating a network namespace requires root");

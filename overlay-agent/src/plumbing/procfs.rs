@@ -92,6 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root"]
     fn a_new_procfs_writes_in_the_callers_namespace_and_leaves_no_mount() {
         const PATH: &str = "/proc/sys/net/ipv4/ip_default_ttl";
         let directory = tempfile::tempdir().unwrap();

@@ -268,6 +268,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn nobody_else_can_use_a_port_that_is_held() {
         in_own_namespace(|| {
             let mut reserved = reserved();
@@ -292,6 +293,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_port_shared_with_docker_is_not_a_conflict() {
         in_own_namespace(|| {
             let _docker = TcpListener::bind("0.0.0.0:8080").unwrap();
@@ -310,6 +312,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn the_holder_of_a_port_is_named() {
         in_own_namespace(|| {
             let _listener = TcpListener::bind("[::1]:8080").unwrap();
@@ -327,6 +330,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn an_address_that_the_host_does_not_have_is_refused() {
         in_own_namespace(|| {
             let mut reserved = reserved();
@@ -339,6 +343,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn ended_connections_do_not_keep_a_port() {
         in_own_namespace(|| {
             let listener = TcpListener::bind("127.0.0.1:8080").unwrap();
@@ -355,6 +360,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_range_is_reserved_without_the_ports_of_others() {
         in_own_namespace(|| {
             let _other = UdpSocket::bind("127.0.0.1:10005").unwrap();

@@ -56,6 +56,7 @@ fn create(
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_interface_is_ready_for_use_wherever_it_was_made() {
     for is_moved in [false, true] {
         let (host, container) = (namespace(), namespace());
@@ -113,6 +114,7 @@ fn assert_ready(plumbing: &mut KernelPlumbing, container: &Namespace, pair: &Pai
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_next_free_name_is_taken() {
     let (host, container) = (namespace(), namespace());
     let mut plumbing = plumbing_in(&host, 4789);
@@ -133,6 +135,7 @@ fn the_next_free_name_is_taken() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn replies_stay_on_their_interface_when_the_default_route_leaves_it() {
     let (host, container) = (namespace(), namespace());
     let mut plumbing = plumbing_in(&host, 4789);
@@ -155,6 +158,7 @@ fn replies_stay_on_their_interface_when_the_default_route_leaves_it() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_route_for_replies_is_none_for_new_connections() {
     let (host, container) = (namespace(), namespace());
     let mut plumbing = plumbing_in(&host, 4789);
@@ -177,6 +181,7 @@ fn a_route_for_replies_is_none_for_new_connections() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_interface_is_removed_once_and_never_another_one() {
     let (host, container) = (namespace(), namespace());
     let mut plumbing = plumbing_in(&host, 4789);
@@ -198,6 +203,7 @@ fn an_interface_is_removed_once_and_never_another_one() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn more_pairs_than_a_bridge_has_ports_get_headroom() {
     let (host, container) = (namespace(), namespace());
     let mut plumbing = plumbing_in(&host, 4789);
@@ -226,6 +232,7 @@ fn more_pairs_than_a_bridge_has_ports_get_headroom() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_tunnel_is_created_once_and_restored_with_its_index() {
     let host = namespace();
     let mut plumbing = plumbing_in(&host, 4789);
@@ -252,6 +259,7 @@ fn the_tunnel_is_created_once_and_restored_with_its_index() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_that_another_has_is_refused_by_name() {
     let host = namespace();
     let mut plumbing = plumbing_in(&host, 4789);
@@ -288,6 +296,7 @@ fn a_port_that_another_has_is_refused_by_name() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn devices_of_others_are_left_alone() {
     let (host, elsewhere) = (namespace(), namespace());
     let mut plumbing = plumbing_in(&host, 4789);

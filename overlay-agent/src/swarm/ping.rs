@@ -241,6 +241,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn the_hosts_own_kernel_answers() {
         let node = NodeId::from_random(7);
         for own in ["127.0.0.1", "::1"] {

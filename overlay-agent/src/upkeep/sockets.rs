@@ -328,6 +328,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn sockets_are_ended_in_the_namespaces_that_are_still_there() {
         let namespace = Namespace::create().unwrap();
         let mut socket = Socket::open_in(&namespace).unwrap();

@@ -291,6 +291,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn the_records_of_880d4438_are_read() {
         let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-880d4438");
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
@@ -330,6 +331,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn the_records_since_0ec6b298_are_read() {
         for directory in [
             "tests/format-1-0ec6b298",

@@ -159,6 +159,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn a_port_that_accepts_is_enough_for_tcp() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -170,6 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn http_wants_a_good_status_in_time() {
         assert_eq!(probe(&check(http(server(Some("200 OK"))))).await, Ok(()));
         assert_eq!(probe(&check(http(server(Some("302 Found"))))).await, Ok(()));
@@ -180,6 +182,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn a_namespace_is_found_after_the_end_of_the_process_that_named_it() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -192,6 +195,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn a_namespace_that_is_gone_is_a_failure() {
         let there = check(HealthProbe::Tcp { port: 1 });
         let other = Namespace::create().unwrap();

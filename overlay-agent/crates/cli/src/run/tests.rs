@@ -135,6 +135,7 @@ impl Scene {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_command_has_its_own_namespaces_and_files() {
     let _alone = ALONE.lock().await;
     let scene = Scene::new();
@@ -172,6 +173,7 @@ async fn a_command_has_its_own_namespaces_and_files() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn the_agent_is_given_the_commands_namespace() {
     let _alone = ALONE.lock().await;
     let scene = Scene::new();
@@ -185,6 +187,7 @@ async fn the_agent_is_given_the_commands_namespace() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn signals_reach_the_command() {
     let _alone = ALONE.lock().await;
     let scene = Scene::new();
@@ -208,6 +211,7 @@ async fn signals_reach_the_command() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_signal_during_the_attachment_keeps_the_command_from_starting() {
     let _alone = ALONE.lock().await;
     let scene = Scene::new();
@@ -221,6 +225,7 @@ async fn a_signal_during_the_attachment_keeps_the_command_from_starting() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_command_ends_with_its_service() {
     let _alone = ALONE.lock().await;
     let scene = Scene::new();
@@ -243,6 +248,7 @@ async fn a_command_ends_with_its_service() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_killed_command_leaves_nothing() {
     let _alone = ALONE.lock().await;
     let scene = Scene::new();
@@ -254,6 +260,7 @@ async fn a_killed_command_leaves_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_command_that_cannot_be_run_leaves_nothing() {
     let _alone = ALONE.lock().await;
     let scene = Scene::new();
@@ -271,6 +278,7 @@ async fn a_command_that_cannot_be_run_leaves_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_network_that_fails_takes_the_others_along() {
     let _alone = ALONE.lock().await;
     let scene = Scene::new();
@@ -290,6 +298,7 @@ async fn a_network_that_fails_takes_the_others_along() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn without_an_agent_nothing_is_done() {
     let _alone = ALONE.lock().await;
     let directory = tempfile::tempdir().unwrap();

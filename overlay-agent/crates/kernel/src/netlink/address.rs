@@ -161,6 +161,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn an_ipv6_address_can_be_used_at_once() {
         let [mut left, _right] = pair();
         let ifindex = left.link.ifindex;
@@ -194,6 +195,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn an_added_address_is_listed() {
         let [mut left, _right] = pair();
         let ifindex = left.link.ifindex;
@@ -220,6 +222,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn an_error_names_address_and_interface() {
         let [mut left, _right] = pair();
         let ifindex = left.link.ifindex;

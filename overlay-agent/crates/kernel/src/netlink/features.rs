@@ -161,6 +161,7 @@ mod tests {
     use crate::netlink::testing::pair;
 
     #[test]
+    #[ignore = "needs root"]
     fn a_veth_says_what_it_does_what_it_could_and_what_it_cannot() {
         let [left, _right] = pair();
         let of = |name: &'static str| {

@@ -141,6 +141,7 @@ mod tests {
     use crate::netlink::{VethPair, testing::namespace};
 
     #[test]
+    #[ignore = "needs root"]
     fn the_quick_list_agrees_with_the_slow_one() {
         let (_host, mut socket) = namespace();
         let (container, mut inside) = namespace();

@@ -124,6 +124,7 @@ mod tests {
     use crate::netlink::testing::pair;
 
     #[test]
+    #[ignore = "needs root"]
     fn a_permanent_neighbour_is_found_and_listed() {
         let [mut left, right] = pair();
         let ifindex = left.link.ifindex;
@@ -156,6 +157,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn an_unknown_neighbour_is_not_found() {
         let [mut left, _right] = pair();
         let ifindex = left.link.ifindex;

@@ -250,6 +250,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_namespace_is_itself_by_whatever_path_it_is_opened() {
         let named = Named::add("a");
         let namespace = Namespace::open(named.path()).unwrap();
@@ -266,6 +267,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn every_namespace_has_a_cookie_of_its_own() {
         let (one, _) = namespace();
         let (other, _) = namespace();
@@ -308,6 +310,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn what_was_opened_inside_works_outside_and_the_caller_stays() {
         let before = Namespace::current().unwrap().id();
         let (namespace, mut socket) = namespace();
@@ -327,6 +330,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_panic_inside_is_the_callers() {
         let (namespace, _socket) = namespace();
         let before = Namespace::current().unwrap().id();
@@ -339,6 +343,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_link_tells_that_its_peer_is_in_another_namespace() {
         let [left, right] = pair();
 

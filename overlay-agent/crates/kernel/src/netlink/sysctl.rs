@@ -53,6 +53,7 @@ mod tests {
     const PORT_RANGE: &str = "ipv4/ip_local_port_range";
 
     #[test]
+    #[ignore = "needs root"]
     fn each_namespace_has_its_own_value() {
         let (one, _) = namespace();
         let (other, _) = namespace();
@@ -65,6 +66,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_device_is_found_even_with_a_dot_in_its_name() {
         let [mut left, _right] = pair();
         left.socket.set_down(left.link.ifindex).unwrap();
@@ -81,6 +83,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn an_error_names_the_key() {
         let (namespace, _) = namespace();
 

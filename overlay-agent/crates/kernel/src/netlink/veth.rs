@@ -115,6 +115,7 @@ mod tests {
     use crate::netlink::testing::namespace;
 
     #[test]
+    #[ignore = "needs root"]
     fn both_ends_are_created_in_their_namespaces_at_once() {
         let (_here, mut socket) = namespace();
         let (there, mut inside) = namespace();
@@ -141,6 +142,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_taken_name_at_either_end_leaves_nothing() {
         let (_here, mut socket) = namespace();
         let (there, mut inside) = namespace();

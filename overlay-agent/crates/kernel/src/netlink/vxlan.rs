@@ -170,6 +170,7 @@ mod tests {
     use crate::netlink::testing::namespace;
 
     #[test]
+    #[ignore = "needs root"]
     fn an_external_device_reads_back_as_it_was_made() {
         let (_namespace, mut socket) = namespace();
         let settings = VxlanSettings {
@@ -194,6 +195,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn every_setting_survives_the_kernel() {
         let (_namespace, mut socket) = namespace();
         let external = VxlanSettings::external(4789);
@@ -224,6 +226,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_taken_port_is_an_error_that_names_it() {
         let (namespace, mut socket) = namespace();
         let settings = VxlanSettings::external(4789);

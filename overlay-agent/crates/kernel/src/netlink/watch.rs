@@ -209,6 +209,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn a_removed_link_is_seen_at_both_ends() {
         let [mut left, right] = pair();
         let mut here = Watcher::open_in(&left.namespace).unwrap();
@@ -233,6 +234,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn each_kind_of_change_is_reported() {
         let [mut left, _right] = pair();
         let ifindex = left.link.ifindex;
@@ -257,6 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn a_link_that_leaves_a_bridge_is_not_gone() {
         let [left, mut right] = pair();
         let ifindex = right.link.ifindex;
@@ -285,6 +288,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn lost_changes_are_reported_and_later_ones_come() {
         let [mut left, _right] = pair();
         let ifindex = left.link.ifindex;

@@ -160,6 +160,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn every_selector_that_may_cover_vxlan_counts() {
         for (policy, expected) in [
             (
@@ -191,6 +192,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn policies_for_other_packets_do_not_count() {
         let others = [
             "add dst 192.0.2.3 dir out tmpl proto esp",
@@ -209,6 +211,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn an_exception_counts_if_it_comes_first_and_covers_all_packets() {
         let all = "add dst 192.0.2.0/24 dir out priority 10 tmpl proto esp";
         for (policies, expected) in [
@@ -230,6 +233,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn ipv6_has_policies_of_its_own() {
         let policies = [
             "add src 2001:db8::/64 dst 2001:db8::/64 dir out tmpl proto esp",

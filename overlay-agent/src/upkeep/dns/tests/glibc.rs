@@ -139,6 +139,7 @@ async fn ask() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn glibc_finds_names_through_the_file_that_containers_get() {
     let namespace = Namespace::create().expect("creating a network namespace requires root");
     let mut socket = Socket::open_in(&namespace).unwrap();

@@ -14,6 +14,7 @@ fn wait_for(socket: &mut Socket, ifindex: u32, is_wanted: impl Fn(&Link) -> bool
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_link_has_carrier_while_both_ends_are_up() {
     let [mut left, mut right] = pair();
     let ifindex = left.link.ifindex;
@@ -30,6 +31,7 @@ fn a_link_has_carrier_while_both_ends_are_up() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn what_is_set_can_be_read_back() {
     let [mut left, _right] = pair();
     let ifindex = left.link.ifindex;
@@ -53,6 +55,7 @@ fn what_is_set_can_be_read_back() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_deleted_veth_takes_its_peer_with_it() {
     let [mut left, mut right] = pair();
 
@@ -64,6 +67,7 @@ fn a_deleted_veth_takes_its_peer_with_it() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn packets_are_counted() {
     let [mut left, right] = pair();
     left.socket
@@ -88,6 +92,7 @@ fn packets_are_counted() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_error_names_the_interface_and_quotes_the_kernel() {
     let [mut left, _right] = pair();
     let ifindex = left.link.ifindex;
@@ -115,6 +120,7 @@ fn an_error_names_the_interface_and_quotes_the_kernel() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn many_links_are_all_listed() {
     let (there, mut peers) = namespace();
     let (_here, mut socket) = namespace();
@@ -137,6 +143,7 @@ fn many_links_are_all_listed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_interface_moves_and_gets_a_name_there() {
     let [mut left, mut right] = pair();
     let (there, mut inside) = namespace();

@@ -30,6 +30,7 @@ fn resolved(host: &Host, gateway: Option<&str>, source: &str) -> Resolved {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_neighbour_is_on_the_link_and_the_rest_behind_the_gateway() {
     let [mut host, _peer] = hosts();
     let ifindex = host.link.ifindex;
@@ -61,6 +62,7 @@ fn a_neighbour_is_on_the_link_and_the_rest_behind_the_gateway() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_route_may_have_a_metric_a_source_and_a_foreign_gateway() {
     let [mut host, _peer] = hosts();
     let ifindex = host.link.ifindex;
@@ -94,6 +96,7 @@ fn a_route_may_have_a_metric_a_source_and_a_foreign_gateway() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_own_address_is_local() {
     let [mut host, _peer] = hosts();
 
@@ -116,6 +119,7 @@ fn an_own_address_is_local() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn nowhere_to_go_is_an_error_that_names_the_destination() {
     let [mut host, _peer] = hosts();
     let route = Route::on_link(address("10.10.0.0"), 16, host.link.ifindex);
@@ -139,6 +143,7 @@ fn nowhere_to_go_is_an_error_that_names_the_destination() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn routes_of_all_tables_are_listed() {
     let [mut host, _peer] = hosts();
     let ifindex = host.link.ifindex;
@@ -164,6 +169,7 @@ fn routes_of_all_tables_are_listed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_rule_for_a_prefix_is_added_once_and_deleted_by_its_priority() {
     let [mut host, _peer] = hosts();
     let gateway = address("10.9.0.7");

@@ -31,6 +31,7 @@ fn add_filter(host: &mut Host, direction: Direction, priority: u16) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_discipline_comes_and_goes() {
     let [mut left, _right] = pair();
     let ifindex = left.link.ifindex;
@@ -62,6 +63,7 @@ fn the_discipline_comes_and_goes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn one_filter_is_deleted_and_the_others_stay() {
     let [mut left, _right] = pair();
     let ifindex = left.link.ifindex;
