@@ -16,9 +16,9 @@ jobs:
     if: ${{ github.event_name == 'push' || github.event_name == 'pull_request' }}
     uses: ./.github/workflows/xtask.yaml
     with:
-      commands: '["check", "test unit", "test program", "test netns", "test engines", "test vm --kernel 6.1", "test vm --kernel 6.12"]'
+      commands: '["check", "test"]'
   night:
     if: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
     uses: ./.github/workflows/xtask.yaml
     with:
-      commands: '["check --all", "test --all", "test upgrade", "test package"]'
+      commands: '["check --all", "test --full", "test vm", "test upgrade", "test package"]'

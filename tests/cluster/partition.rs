@@ -23,7 +23,7 @@ fn await_missed(swarm: &Swarm) {
 }
 
 #[test]
-fn a_node_cut_off_for_a_minute_answers_two_seconds_after_its_return() {
+fn timed_a_node_cut_off_for_a_minute_answers_two_seconds_after_its_return() {
     let swarm = Swarm::start(&["a", "b", "c"], 1).expect("a swarm");
     swarm
         .network("blue", &["--subnet", "10.9.0.0/24"])

@@ -204,6 +204,17 @@ fn a_restarted_agent_forgets_no_task_and_renumbers_none() {
 
 #[test]
 fn a_detached_task_drains_first() {
+    drain();
+}
+
+#[test]
+fn timed_a_detached_task_is_closed_within_two_seconds() {
+    let closed = drain();
+    assert!(closed < Duration::from_secs(2), "{closed:?}");
+}
+
+/// Returns after what time no node gave the task new flows.
+fn drain() -> Duration {
     let (swarm, _clients, vip, maps) = world();
     let one = Task::start(&swarm, 0, "one");
     let (served, eth0) = swarm
@@ -218,17 +229,14 @@ fn a_detached_task_drains_first() {
         .expect("a socket");
 
     let begun = Instant::now();
-    std::thread::scope(|scope| {
+    let closed = std::thread::scope(|scope| {
         let detaching = scope.spawn(|| served.detach(&swarm[1], "blue"));
         await_all(&maps, vip, AGREED, |backends| {
             !backends.open.contains(&two) && backends.backends.contains_key(&two)
         });
-        assert!(
-            begun.elapsed() < Duration::from_secs(2),
-            "{:?}",
-            begun.elapsed()
-        );
+        let closed = begun.elapsed();
         detaching.join().expect("a thread").expect("detach");
+        closed
     });
 
     assert!(
@@ -237,6 +245,7 @@ fn a_detached_task_drains_first() {
         begun.elapsed()
     );
     await_all(&maps, vip, AGREED, open_at(&[one.address]));
+    closed
 }
 
 #[test]

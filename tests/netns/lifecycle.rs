@@ -98,7 +98,7 @@ fn no_ping_and_no_endpoint_is_lost_when_agents_restart() {
 }
 
 #[test]
-fn a_stream_goes_on_when_agents_restart() {
+fn timed_a_stream_goes_on_when_agents_restart() {
     let mut pair = Pair::start().expect("a pair");
     for (number, restart) in RESTARTS.iter().enumerate() {
         let iperf = Iperf {

@@ -156,7 +156,7 @@ fn check(host: &Host, library: Library, program: &Path) {
 }
 
 #[test]
-fn every_name_is_answered_before_a_resolver_loses_patience() {
+fn timed_every_name_is_answered_before_a_resolver_loses_patience() {
     let [blue, red] = networks().try_into().expect("two networks");
     let all = vec![blue, Network::internal(red)];
     let pair = Pair::with(|config| config.networks(all).upstream(UPSTREAM)).expect("a pair");

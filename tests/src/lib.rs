@@ -33,6 +33,7 @@ pub mod session;
 pub mod setting;
 pub mod static_config;
 pub mod swarm;
+pub mod tools;
 pub mod traffic;
 pub mod underlay;
 

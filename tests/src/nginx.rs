@@ -13,9 +13,10 @@ use nix::sys::signal::Signal;
 use crate::{
     Host, Session, interrupt,
     process::{self, Daemon},
+    tools,
 };
 
-pub const PACKAGE: &str = "nginx-light";
+pub const PACKAGE: &str = "nginx";
 
 /// Only ends the wait for a task that hangs; one that fails is noticed at once.
 const READY: Duration = Duration::from_mins(2);
@@ -50,7 +51,11 @@ impl Nginx {
         fs::write(&config, configuration(&directory, name))
             .with_context(|| format!("writing {}", config.display()))?;
         let mut command = host.cli(&["run", "--name", name]);
-        command.args(joining).args(["--", "nginx", "-p"]);
+        command
+            .args(joining)
+            .arg("--")
+            .arg(tools::program(PACKAGE, "nginx"));
+        command.args(["-e", "stderr", "-p"]);
         command.arg(&directory).arg("-c").arg(&config);
         let run = Daemon::start(
             &format!("task {name}"),

@@ -6,9 +6,9 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 
-use crate::process;
+use crate::{process, tools};
 
 /// A C library, which has a resolver.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -38,11 +38,6 @@ impl fmt::Display for Library {
     }
 }
 
-/// Where `cargo xtask test` unpacks Debian's package `musl-dev`.
-pub fn musl() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools/musl-dev")
-}
-
 impl Library {
     /// Builds a program in `directory` that prints what this library finds for each of its arguments.
     pub fn build(self, directory: &Path) -> Result<PathBuf> {
@@ -54,16 +49,20 @@ impl Library {
             process::run(compiler.arg(source))?;
             return Ok(program);
         }
+        let musl = tools::directory("musl-dev");
         let folder = format!("{}-linux-musl", std::env::consts::ARCH);
-        let library = |file: &str| musl().join("usr/lib").join(&folder).join(file);
+        let library = |file: &str| musl.join("usr/lib").join(&folder).join(file);
         let archive = library("libc.a");
-        ensure!(
-            archive.is_file(),
-            "{} is not there: `cargo xtask test` unpacks it",
-            archive.display()
-        );
+        if !archive.is_file() {
+            process::run(
+                Command::new("musl-gcc")
+                    .args(["-static", "-o"])
+                    .args([&program, &source]),
+            )?;
+            return Ok(program);
+        }
         compiler.args(["-static", "-nostdinc", "-nostdlib", "-isystem"]);
-        compiler.arg(musl().join("usr/include").join(&folder));
+        compiler.arg(musl.join("usr/include").join(&folder));
         compiler.args([library("crt1.o"), library("crti.o"), source, archive]);
         process::run(compiler.arg("-lgcc").arg(library("crtn.o")))?;
         Ok(program)

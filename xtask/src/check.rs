@@ -1,17 +1,19 @@
 //! `cargo xtask check`: all static checks.
 
-use std::{process::Command, time::Instant};
+use std::{path::PathBuf, process::Command, time::Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::{
     build::{self, ToolOptions},
-    links, packages, process, workspace,
+    links,
+    packages::{self, Install},
+    process, workspace,
 };
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Also build the eBPF object and compare it with the committed one. This needs its compiler and its linker
+    /// Also build the eBPF object and compare it with the committed one. This installs its compiler, its linker and cargo-deny
     #[arg(long)]
     all: bool,
 
@@ -38,7 +40,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         ("eBPF object", &build::check_ebpf),
         ("links", &|| links::check(workspace::root())),
         ("format", &format),
-        (DEPENDENCIES, &dependencies),
+        (DEPENDENCIES, &|| dependencies(options.tooling.install())),
         ("lints", &lints),
         ("documentation", &documentation),
     ];
@@ -51,8 +53,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         .into_iter()
         .chain(with_tools.into_iter().filter(|_| options.all))
     {
-        if name == DEPENDENCIES && !packages::is_on_path("cargo-deny") {
-            eprintln!("{name}: not checked; run `cargo install cargo-deny --locked` first");
+        if name == DEPENDENCIES && !options.all && cargo_deny().is_none() {
+            eprintln!("{name}: not checked; add --all, which builds cargo-deny");
             skipped = "; the licences of dependencies were not checked";
             continue;
         }
@@ -101,8 +103,23 @@ fn documentation() -> Result<()> {
 }
 
 /// Checks licences and sources according to deny.toml.
-fn dependencies() -> Result<()> {
-    let mut cargo = workspace::cargo();
-    cargo.args(["deny", "check", "bans", "licenses", "sources"]);
+pub(crate) fn dependencies(install: Install) -> Result<()> {
+    if cargo_deny().is_none() && install == Install::Allowed {
+        build::install_tool("cargo-deny", "0.19.0", |_cargo| {})?;
+    }
+    let program =
+        cargo_deny().context("cargo-deny not found: run `cargo install cargo-deny --locked`")?;
+    let mut cargo = workspace::like_cargo(program);
+    cargo.args(["check", "bans", "licenses", "sources"]);
     process::run("checking dependency licences and sources", cargo)
+}
+
+fn cargo_deny() -> Option<PathBuf> {
+    let places = [
+        "cargo-deny".into(),
+        workspace::target_dir("tools").join("bin/cargo-deny"),
+    ];
+    places
+        .into_iter()
+        .find(|it: &PathBuf| packages::is_on_path(it))
 }

@@ -21,6 +21,7 @@ mod fuzz;
 mod links;
 mod package;
 mod packages;
+mod privileges;
 mod process;
 mod test;
 mod vm;

@@ -13,8 +13,41 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use overlay_tests::tools;
 
 use crate::process;
+
+/// The packages of `demo` and `test`, each with a program that shows on any distribution that it is there.
+const PROGRAMS: [(&str, &str); 25] = [
+    ("bind9-dnsutils", "dig"),
+    ("binutils", "strip"),
+    ("bpftool", "bpftool"),
+    ("conntrack", "conntrack"),
+    ("curl", "curl"),
+    ("cyclonedds-tools", "ddsperf"),
+    ("dnsmasq-base", "dnsmasq"),
+    ("ethtool", "ethtool"),
+    ("iperf3", "iperf3"),
+    ("iproute2", "tc"),
+    ("iptables", "iptables"),
+    ("iputils-ping", "ping"),
+    ("keepalived", "keepalived"),
+    ("mmdebstrap", "mmdebstrap"),
+    ("musl-dev", "musl-gcc"),
+    ("nftables", "nft"),
+    ("nginx", "nginx"),
+    ("procps", "ps"),
+    ("prometheus", "promtool"),
+    ("python3-minimal", "python3"),
+    ("rpm", "rpmbuild"),
+    ("socat", "socat"),
+    ("tcpdump", "tcpdump"),
+    ("wireguard-go", "wireguard-go"),
+    ("wireguard-tools", "wg"),
+];
+
+/// These would start a server or take another package's place, so they go into `target/tools`.
+const UNPACKED: [&str; 4] = ["keepalived", "musl-dev", "nginx", "prometheus"];
 
 /// How long to wait for another apt.
 const LOCK_TIMEOUT: Duration = Duration::from_mins(5);
@@ -33,23 +66,76 @@ pub(crate) enum Install {
 ///
 /// # Errors
 ///
-/// When one is missing and may not or cannot be installed; the error names it, and the command to install it by hand.
+/// When one is missing and may not or cannot be installed; the error names it.
 pub(crate) fn ensure(wanted: &[&str], install: Install) -> Result<()> {
-    let missing = missing(wanted)?;
-    if missing.is_empty() {
-        return Ok(());
+    check(wanted, install)?;
+    let (unpacked, mut installed): (Vec<_>, Vec<_>) = missing(wanted)?
+        .into_iter()
+        .partition(|name| UNPACKED.contains(name));
+    let mut libraries = Vec::new();
+    for name in &unpacked {
+        libraries.extend(libraries_of(name)?);
     }
-    match install {
-        Install::Allowed => self::install(&missing),
-        Install::Forbidden => bail!(
-            "missing packages: {0}; install them with `apt-get install {0}`",
-            missing.join(" ")
-        ),
+    let libraries: Vec<&str> = libraries.iter().map(String::as_str).collect();
+    installed.extend(not_installed(&libraries)?);
+    if !installed.is_empty() {
+        self::install(&installed)?;
     }
+    unpacked
+        .iter()
+        .try_for_each(|name| unpack(name, &tools::directory(name)))
 }
 
-/// Those of `wanted` that are not installed.
-pub(crate) fn missing<'a>(wanted: &[&'a str]) -> Result<Vec<&'a str>> {
+/// Fails at once if [`ensure`] would have to install something, and may not or has no apt.
+pub(crate) fn check(wanted: &[&str], install: Install) -> Result<()> {
+    let describe = |name: &str| match program_of(name) {
+        Some(program) if program != name => format!("{program} (Debian's {name})"),
+        Some(_) | None => name.to_owned(),
+    };
+    let missing: Vec<String> = missing(wanted)?.into_iter().map(describe).collect();
+    ensure!(
+        missing.is_empty() || install == Install::Allowed && is_on_path("apt-get"),
+        "not found: {}; install these and try again",
+        missing.join(", ")
+    );
+    Ok(())
+}
+
+fn program_of(package: &str) -> Option<&'static str> {
+    PROGRAMS
+        .into_iter()
+        .find_map(|(name, program)| (name == package).then_some(program))
+}
+
+fn missing<'a>(wanted: &[&'a str]) -> Result<Vec<&'a str>> {
+    let (mut known, others): (Vec<&str>, Vec<&str>) =
+        wanted.iter().partition(|name| program_of(name).is_some());
+    known.retain(|name| {
+        !program_of(name).is_some_and(is_on_path) && !tools::directory(name).is_dir()
+    });
+    known.extend(not_installed(&others)?);
+    Ok(known)
+}
+
+/// The shared libraries on which a package depends.
+fn libraries_of(name: &str) -> Result<Vec<String>> {
+    if first_unknown(&[name]).is_some() {
+        update()?;
+    }
+    let mut depends = Command::new("apt-cache");
+    depends.env("LC_ALL", "C").args(["depends", name]);
+    let listed = process::output(depends)?;
+    let names = listed
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("Depends: "));
+    let libraries = names.filter(|it| it.starts_with("lib") && !it.starts_with("libjs-"));
+    Ok(libraries.map(str::to_owned).collect())
+}
+
+fn not_installed<'a>(wanted: &[&'a str]) -> Result<Vec<&'a str>> {
+    if wanted.is_empty() {
+        return Ok(Vec::new());
+    }
     let mut query = Command::new("dpkg-query");
     query
         .args(["--show", "--showformat=${Package} ${db:Status-Status}\n"])
@@ -97,10 +183,7 @@ pub(crate) fn install(names: &[&str]) -> Result<()> {
 }
 
 /// Downloads the package `name` and unpacks it into `directory`. Nothing is installed, so its services do not start.
-pub(crate) fn unpack(name: &str, directory: &Path) -> Result<()> {
-    if first_unknown(&[name]).is_some() {
-        update()?;
-    }
+fn unpack(name: &str, directory: &Path) -> Result<()> {
     let fresh = directory.with_extension("new");
     let files = fresh.join("files");
     fs::create_dir_all(&files).with_context(|| format!("could not create {}", files.display()))?;

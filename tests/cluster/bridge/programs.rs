@@ -66,8 +66,9 @@ fn keepalived_moves_an_address_to_another_host() {
             );
             let config = file(&swarm, &format!("{name}.conf"), &config);
             let line = format!(
-                "keepalived --dont-fork --log-console --vrrp --use-file {config} --pid {config}.pid \
-                 --vrrp_pid {config}.vrrp"
+                "{} --dont-fork --log-console --vrrp --use-file {config} --pid {config}.pid \
+                 --vrrp_pid {config}.vrrp",
+overlay_tests::tools::program("keepalived", "keepalived").display()
             );
             let daemon = start(&swarm, &member, &line);
             (member, server, daemon)

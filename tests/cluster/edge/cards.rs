@@ -111,7 +111,8 @@ fn refusals(scene: &Scene, family: Family, port: u16) -> [Option<io::ErrorKind>;
 /// The other node is behind `eth0`, and the client behind `wan1`.
 #[test]
 fn xdp_serves_clients_of_a_second_card_once_the_first_takes_its_frames() {
-    let scene = Scene::new("services: {xdp: on}\n").expect("a scene");
+    let mut scene = Scene::new("services: {xdp: on}\n").expect("a scene");
+    scene.patience = super::PATIENT;
     let host = &scene.swarm[0];
     finish_checksums(scene.outside.namespace(), "wan1");
     let walks = || {

@@ -21,6 +21,9 @@ use socket2::{Domain, Socket, Type};
 /// How long a dropped packet is waited for. One thread has both ends of a connection, so only the kernel must run.
 const QUIET: Duration = Duration::from_millis(700);
 
+/// Replaces it in the quick run, which a busy machine must not fail. A lost SYN is sent again meanwhile.
+const PATIENT: Duration = Duration::from_secs(3);
+
 /// The addresses and the program of one family.
 #[derive(Clone, Copy, Debug)]
 struct Family {
@@ -83,6 +86,8 @@ const REMOTE: usize = 4;
 
 /// The first node has two uplinks to the outside. The default route leads through the first, which is a bridge.
 struct Scene {
+    /// How long its probes wait for an answer.
+    patience: Duration,
     subjects: Vec<Subject>,
     outside: Container,
     swarm: Swarm,
@@ -117,6 +122,7 @@ impl Scene {
             });
         }
         let scene = Self {
+            patience: QUIET,
             subjects,
             outside: Container::new(swarm.session(), "outside")?,
             swarm,
@@ -262,6 +268,7 @@ impl Scene {
             port,
         } = &self.subjects[subject];
         Way {
+            patience: self.patience,
             client: (self.outside.namespace(), client),
             to: (host, *published).into(),
             server: (container.namespace(), any(host, *port)),
@@ -272,6 +279,7 @@ impl Scene {
     fn outbound(&self, subject: usize, server: IpAddr) -> Way<'_> {
         let to = (server, 4430 + subject as u16).into();
         Way {
+            patience: self.patience,
             client: (
                 self.subjects[subject].container.namespace(),
                 any(server, 0).ip(),
@@ -288,9 +296,14 @@ impl Scene {
 
 fn filter_bridges(scene: &Scene, family: Family, value: u8) {
     let key = format!("net.bridge.bridge-nf-call-{}", family.iptables);
-    if scene.host().sysctl(&key, &value.to_string()).is_err() {
+    if std::path::Path::new("/proc/sys/net/bridge").exists() {
+        scene
+            .host()
+            .sysctl(&key, &value.to_string())
+            .expect("a setting");
+    } else {
         drop(writeln!(
-            io::stderr(),
+            io::stdout(),
             "note: this kernel lacks br_netfilter"
         ));
     }
@@ -309,6 +322,7 @@ fn restore(namespace: &Namespace, family: Family, rules: &[String]) -> Result<()
 
 #[derive(Clone, Copy)]
 struct Way<'a> {
+    patience: Duration,
     client: (&'a Namespace, IpAddr),
     to: SocketAddr,
     server: (&'a Namespace, SocketAddr),
@@ -324,7 +338,7 @@ impl Way<'_> {
                     socket.set_only_v6(true)?;
                 }
                 socket.set_reuse_address(kind == Type::STREAM)?;
-                socket.set_read_timeout(Some(QUIET))?;
+                socket.set_read_timeout(Some(self.patience))?;
                 socket.set_linger(Some(Duration::ZERO))?;
                 socket.bind(&at.into()).map(|()| socket)
             };
@@ -335,7 +349,7 @@ impl Way<'_> {
     fn connect(self) -> io::Result<Connection> {
         let [client, server] = self.sockets(Type::STREAM);
         server.listen(1)?;
-        client.connect_timeout(&self.to.into(), QUIET)?;
+        client.connect_timeout(&self.to.into(), self.patience)?;
         let connection = Connection::of(client.into(), TcpListener::from(server).accept()?)?;
         exchange(&connection).map(|()| connection)
     }

@@ -72,7 +72,8 @@ fn the_direct_path_skips_every_ban_and_is_left_without_a_lost_connection() {
 
 #[test]
 fn direct_server_return_gives_way_to_a_ban() {
-    let scene = Scene::new("").expect("a scene");
+    let mut scene = Scene::new("").expect("a scene");
+    scene.patience = super::PATIENT;
     let other = scene.swarm[1].namespace();
     let uplink = format!(
         "link add wan2 up type veth peer wan2 netns {}",

@@ -119,19 +119,29 @@ impl<'a> Host<'a> {
     }
 
     /// A connection from the outside to the published port, and one from the container to the outside.
-    fn connect(&self, subject: Subject<'_>, family: usize) -> [Result<Connection>; 2] {
+    fn connect(
+        &self,
+        subject: Subject<'_>,
+        family: usize,
+        patience: Duration,
+    ) -> [Result<Connection>; 2] {
         let (outside, client) = (
             &self.scene.outside.namespace,
             both(&self.scene.outside)[family],
         );
         let published = (both(&self.scene.own)[family], subject.port).into();
-        let inbound = open(outside, published, (subject.namespace, 80));
+        let inbound = open(outside, published, (subject.namespace, 80), patience);
         if let Ok(pair) = &inbound {
             assert_eq!(pair.source.ip(), client);
         }
         [
             inbound,
-            open(subject.namespace, (client, 443).into(), (outside, 443)),
+            open(
+                subject.namespace,
+                (client, 443).into(),
+                (outside, 443),
+                patience,
+            ),
         ]
     }
 
@@ -141,7 +151,7 @@ impl<'a> Host<'a> {
             Ok(()) => "served".to_owned(),
             Err(error) => error.root_cause().to_string(),
         };
-        let mut outcomes = self.connect(subject, family).map(outcome).to_vec();
+        let mut outcomes = self.connect(subject, family, QUIET).map(outcome).to_vec();
         let server = subject.namespace.udp("[::]:80", QUIET).expect("a server");
         let client = self
             .scene
@@ -157,9 +167,14 @@ impl<'a> Host<'a> {
     }
 }
 
-fn open(from: &Namespace, to: SocketAddr, (server, port): (&Namespace, u16)) -> Result<Connection> {
+fn open(
+    from: &Namespace,
+    to: SocketAddr,
+    (server, port): (&Namespace, u16),
+    patience: Duration,
+) -> Result<Connection> {
     let listener = server.listen(("::", port))?;
-    let client = from.connect(to, QUIET)?;
+    let client = from.connect(to, patience)?;
     client.set_read_timeout(Some(TIMEOUT))?;
     Ok(Connection::of(client, listener.accept()?)?)
 }
@@ -262,8 +277,12 @@ fn rules_of_iptables_legacy_hold() {
         .namespace()
         .exec("ip6tables-legacy", &["-t", "nat", "-S"])
     {
+        assert!(
+            format!("{error:#}").contains("do you need to insmod?"),
+            "{error:#}"
+        );
         drop(writeln!(
-            std::io::stderr(),
+            std::io::stdout(),
             "note: skipped, as this kernel lacks iptables-legacy: {error}"
         ));
         return;
@@ -278,7 +297,7 @@ fn a_ban_ends_open_connections_but_a_list_of_allowed_clients_does_not() {
     let [_, ours] = host.subjects();
     let pairs = [0, 1]
         .into_iter()
-        .flat_map(|family| host.connect(ours, family));
+        .flat_map(|family| host.connect(ours, family, TIMEOUT));
     let pairs: Vec<Connection> = pairs.collect::<Result<_>>().expect("connections");
     let set_rules = |rules: &[&str]| [0, 1].map(|family| host.set_rules(family, rules));
 
@@ -310,7 +329,7 @@ fn our_rules_return_after_a_reload_and_open_connections_go_on() {
     let (namespace, [_, ours]) = (scene.host.namespace(), host.subjects());
     let pairs = [0, 1]
         .into_iter()
-        .flat_map(|family| host.connect(ours, family));
+        .flat_map(|family| host.connect(ours, family, TIMEOUT));
     let pairs: Vec<Connection> = pairs.collect::<Result<_>>().expect("connections");
     let use_all = || pairs.iter().try_for_each(exchange);
     use_all().expect("before");

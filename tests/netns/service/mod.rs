@@ -123,7 +123,7 @@ fn delivered_packets(container: &Guest) -> f64 {
 }
 
 #[test]
-fn a_client_is_refused_at_once_without_tasks_and_by_a_task_that_does_not_listen() {
+fn timed_a_client_is_refused_at_once_without_tasks_and_by_a_task_that_does_not_listen() {
     let pair = pair(|config| config);
     let near = neighbour(&pair);
     let service = Service::of(&pair);
@@ -169,7 +169,7 @@ fn exchange_datagram(pair: &Pair, task: &Guest) {
 }
 
 #[test]
-fn connections_to_a_dead_task_are_reset_and_new_ones_go_elsewhere() {
+fn timed_connections_to_a_dead_task_are_reset_and_new_ones_go_elsewhere() {
     let pair = pair(|config| config);
     let near = neighbour(&pair);
     let service = Service::of(&pair);

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{
     interrupt,
     process::{self, Daemon},
+    tools,
 };
 
 use super::{
@@ -30,15 +31,19 @@ pub(super) fn nginx(
     directory: &Path,
 ) -> Result<Vec<Figure>> {
     let file = directory.join("nginx.conf");
+    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+    let temporary = temporary
+        .map(|it| format!("{it}_temp_path {}/{it};", directory.display()))
+        .concat();
     let configuration = format!(
         "daemon off; master_process off; pid {}/nginx.pid; events {{ worker_connections 1000; }}
-        http {{ access_log off; keepalive_requests 1000000; server {{ listen {PORT}; return 200 '{:PAGE$}'; }} }}",
+        http {{ access_log off; {temporary} keepalive_requests 1000000; server {{ listen {PORT}; return 200 '{:PAGE$}'; }} }}",
         directory.display(),
         ""
     );
     fs::write(&file, configuration)
         .with_context(|| format!("could not write {}", file.display()))?;
-    let mut nginx = route.server.command("nginx");
+    let mut nginx = route.server.command(tools::program("nginx", "nginx"));
     let _server = serve(
         route,
         nginx.args(["-e", "stderr", "-c"]).arg(file),

@@ -139,7 +139,7 @@ impl Run {
     /// The Debian packages that it needs besides the usual ones.
     pub(crate) fn packages(self) -> &'static [&'static str] {
         if matches!(self, Self::Nginx | Self::NginxKeepAlive | Self::CostNginx) {
-            &["nginx-light", "wrk"]
+            &["nginx", "wrk"]
         } else if matches!(self, Self::Redis) {
             &["redis-server", "redis-tools"]
         } else {

@@ -12,7 +12,7 @@ use self::{checks::Checks, cluster::Cluster};
 use crate::{
     bench::{PACKAGES, interruption},
     build::{self, ToolOptions},
-    packages, process, workspace,
+    packages, privileges, process, workspace,
 };
 
 /// Name of the session, and so of every namespace: `ovl-demo-…`.
@@ -51,6 +51,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     let mut wanted = PACKAGES.to_vec();
     wanted.push(nginx::PACKAGE);
+    privileges::check()?;
+    packages::check(&wanted, options.tooling.install())?;
     let (binaries, installed) = process::join(
         || build::prebuilt_or(&options.tooling, build::debug),
         || packages::ensure(&wanted, options.tooling.install()),

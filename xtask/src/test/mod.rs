@@ -5,7 +5,6 @@ mod nextest;
 mod programs;
 mod quick;
 mod record;
-mod repetitions;
 mod report;
 mod suite;
 mod traefik;
@@ -14,27 +13,27 @@ mod upgrade;
 use std::{
     collections::BTreeSet,
     env,
-    path::{Path, PathBuf},
-    process::ExitCode,
+    path::PathBuf,
+    process::{Command, ExitCode},
+    time::UNIX_EPOCH,
 };
 
 use anyhow::{Context as _, Result, ensure};
-use overlay_tests::{binaries, debian::DOCKER_TREE, promtool, resolvers, session};
+use overlay_tests::{binaries, debian::DOCKER_TREE, session};
 
 use self::{
     record::Records,
-    repetitions::{LENGTHS, REPETITIONS},
     suite::{Extent, Needs, Settings, Stacks, Suite},
 };
 use crate::{
     build::{self, ToolOptions},
-    debian, files,
+    check, debian, files,
     packages::{self, Install},
-    process, workspace,
+    privileges, process, workspace,
 };
 
 /// Packages with programs that the tests call.
-const PACKAGES: [&str; 21] = [
+const PACKAGES: [&str; 22] = [
     "bind9-dnsutils",
     "bpftool",
     "conntrack",
@@ -47,16 +46,23 @@ const PACKAGES: [&str; 21] = [
     "iptables",
     "iputils-ping",
     "keepalived",
+    "musl-dev",
     "nftables",
-    "nginx-light",
+    "nginx",
     "procps",
+    "prometheus",
     "python3-minimal",
-    "rpm",
     "socat",
     "tcpdump",
     "wireguard-go",
     "wireguard-tools",
 ];
+
+/// The exit status of a run in which no test has failed, but some could not run.
+const INCOMPLETE: u8 = 3;
+
+/// The variable with proptest's seed, and its value in `.cargo/config.toml`.
+const SEED: (&str, &str) = ("PROPTEST_RNG_SEED", "1");
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -64,14 +70,9 @@ pub(crate) struct Options {
     #[arg(value_enum)]
     which: Option<Which>,
 
-    /// Run all of unit, program, netns and engines, and the usual tests of vm on Linux 6.1 and 6.12
-    #[arg(long, conflicts_with = "which")]
+    /// The long run: licences, all of unit, program, netns, services and engines, and the usual tests of vm on Linux 6.1 and 6.12
+    #[arg(long, alias = "all", overrides_with = "full")]
     full: bool,
-
-    /// Also run the repetitions of tests, and give generated tests more cases. Without a suite, add services and all
-    /// kernels (but not upgrade, package, firewalls, apps, arm64, cards or stacks)
-    #[arg(long)]
-    all: bool,
 
     /// For `vm`, `arm64` and `cards`: test only this kernel, such as `6.12` or `newest`. For `engines` and `stacks`: test only Docker's
     /// swarm, in a virtual machine with this kernel
@@ -83,9 +84,10 @@ pub(crate) struct Options {
     #[arg(long)]
     record: bool,
 
-    /// For `engines` and `stacks`: the release of Debian whose Docker is tested: sid (or 28), trixie (26) or bookworm (20)
-    #[arg(long, value_name = "RELEASE", default_value = debian::DEFAULT_RELEASE, value_parser = debian::release)]
-    docker: &'static str,
+    /// For `engines` and `stacks`: the release of Debian whose Docker is tested: sid (or 28), trixie (26) or bookworm (20). The
+    /// default is sid, but trixie in the quick run, whose result must not change from day to day
+    #[arg(long, value_name = "RELEASE", value_parser = debian::release)]
+    docker: Option<&'static str>,
 
     /// Test the Docker in this folder: its programs, such as dockerd, containerd and runc, replace Debian's
     #[arg(long, value_name = "FOLDER", value_parser = debian::docker_programs)]
@@ -104,8 +106,17 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    fn docker(&self) -> &'static str {
+        let is_quick = self.extent() == Extent::Quick;
+        self.docker.unwrap_or(if is_quick {
+            "trixie"
+        } else {
+            debian::DEFAULT_RELEASE
+        })
+    }
+
     fn extent(&self) -> Extent {
-        if self.which.is_some() || self.all {
+        if self.which.is_some() {
             Extent::Suites
         } else if self.full || self.filter.is_some() {
             Extent::Full
@@ -117,7 +128,7 @@ impl Options {
 
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq)]
 enum Which {
-    /// Unit tests, which do not require root
+    /// Unit tests; some of them only as root
     Unit,
     /// Every eBPF program, with single packets
     Program,
@@ -146,13 +157,19 @@ enum Which {
 }
 
 pub(crate) fn run(options: &Options) -> Result<ExitCode> {
-    let suites = suites(options)?;
-    let needs_root = suites.iter().any(|suite| suite.needs_root());
-    ensure!(
-        !needs_root || nix::unistd::geteuid().is_root(),
-        "these tests create network namespaces and load eBPF programs: run them as root, or run `cargo xtask test \
-         unit`"
-    );
+    let (mut suites, install) = (suites(options)?, options.tooling.install());
+    let mut not_run = Vec::new();
+    let privileged = privileges::check();
+    let is_privileged = privileged.is_ok();
+    match (privileged, options.which) {
+        (Ok(()), _) => packages::check(&PACKAGES, install)?,
+        (Err(error), None | Some(Which::Unit)) => {
+            eprintln!("warning: only unit tests will run: {error:#}");
+            not_run.push(format!("all tests that need root: {error:#}"));
+            suites = vec![Suite::Unit];
+        }
+        (Err(error), Some(_)) => return Err(error),
+    }
     let targets: BTreeSet<&str> = suites
         .iter()
         .flat_map(|suite| suite.targets())
@@ -162,13 +179,19 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     let (built, fetched) = process::join(
         || build(&suites, &targets, &options.tooling),
         || {
-            if needs_root {
-                fetch(&suites, options.tooling.install())?;
-            }
-            nextest::find(options.tooling.install())
+            let fetched = if is_privileged {
+                fetch(&suites, install, &mut not_run)?
+            } else {
+                suites.clone()
+            };
+            ensure!(!fetched.is_empty(), "could not run {}", not_run.join("\n"));
+            Ok((fetched, nextest::find(install)?))
         },
     );
-    let program = built.and(fetched)?;
+    let (suites, program) = built.and(fetched)?;
+    if options.full && options.which.is_none() {
+        check::dependencies(install)?;
+    }
 
     // A run clears the report and the list of guests of the one before.
     let _lock = workspace::lock("nextest")?;
@@ -194,50 +217,73 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
             tree.context("--docker-programs needs a suite that runs Docker, such as engines")?;
         *tree = debian::with_programs(tree, programs)?;
     }
-    let mut command = nextest::command(&program, &targets, &filterset(&suites, options));
+    let mut command = nextest::command(
+        &program,
+        &targets,
+        &filterset(&suites, options),
+        is_privileged,
+    );
     command
         .envs(needs.files)
         .envs([guests::write(&needs.guests)?]);
-    if options.all {
-        command.envs(
-            LENGTHS
-                .into_iter()
-                .filter(|(name, _)| env::var_os(name).is_none()),
-        );
+    if options.full {
+        vary_seed(&mut command);
     }
 
     let report = nextest::run(command);
-    if needs_root {
+    if is_privileged {
         session::sweep()?;
     }
     let report = report?;
     if options.record && report.failed() == 0 {
         Records::update()?;
     }
+    conclude(options, &report, &not_run)
+}
+
+/// Gives property tests a new seed, unless the user has chosen one.
+fn vary_seed(command: &mut Command) {
+    let (variable, usual) = SEED;
+    if env::var(variable).ok().is_none_or(|it| it == usual) {
+        let seed = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        println!("to repeat the property tests, set {variable}={seed}");
+        command.env(variable, seed.to_string());
+    }
+}
+
+fn conclude(options: &Options, report: &report::Report, not_run: &[String]) -> Result<ExitCode> {
+    let extent = options.extent();
     println!(
         "durations and output of all tests: {}",
         workspace::relative(&nextest::junit())
     );
     println!("{report}");
-    if settings.extent != Extent::Suites && options.filter.is_none() {
+    if extent != Extent::Suites && options.filter.is_none() && not_run.is_empty() {
         let missing = quick::FEATURES.iter().find(|part| !report.has(part));
         ensure!(
             missing.is_none(),
             "BUG: {missing:?} of the quick run names no test"
         );
     }
-    if settings.extent == Extent::Quick {
+    if extent == Extent::Quick {
         println!(
-            "left out: most tests of netns, engines and vm, such as failures, fuzzing and netkit (add --full)"
+            "left out: services, and most tests of netns, engines and vm, such as failures, fuzzing and netkit (add --full)"
         );
     }
-    if settings.extent != Extent::Suites {
-        println!("left out: repetitions, services and further kernels (add --all)");
+    if extent != Extent::Suites {
         println!(
-            "left out: the suites upgrade, package, firewalls, apps, arm64, cards and stacks (name one)"
+            "left out: the rest of vm, and the suites upgrade, package, firewalls, apps, arm64, cards and stacks (name one)"
         );
     }
-    Ok(ExitCode::from(u8::from(report.failed() > 0)))
+    for part in not_run {
+        println!("could not run {part}");
+    }
+    let is_incomplete = !not_run.is_empty() && options.which != Some(Which::Unit);
+    Ok(match report.failed() {
+        0 if is_incomplete => INCOMPLETE.into(),
+        0 => ExitCode::SUCCESS,
+        _ => ExitCode::FAILURE,
+    })
 }
 
 /// The tests of a run, in nextest's language. The list of the guests is filtered already.
@@ -255,9 +301,6 @@ fn filterset(suites: &[Suite], options: &Options) -> String {
             parts.push(format!(
                 "(kind(lib) | kind(bin) | binary(=program) | test({features}))"
             ));
-        }
-        None if !options.all => {
-            parts.extend(REPETITIONS.iter().map(|part| format!("!test({part})")));
         }
         None => {}
     }
@@ -281,28 +324,17 @@ fn build(suites: &[Suite], targets: &[&str], tooling: &ToolOptions) -> Result<()
     process::run("building the tests", cargo)
 }
 
-/// Gets the programs, Debian systems and kernels that the suites need.
-fn fetch(suites: &[Suite], install: Install) -> Result<()> {
+/// Gets the programs, Debian systems and kernels that the suites need. Returns the suites that can run, and notes the others.
+fn fetch(suites: &[Suite], install: Install, not_run: &mut Vec<String>) -> Result<Vec<Suite>> {
     packages::ensure(&PACKAGES, install)?;
-    unpack("prometheus", &promtool::package(), install)?;
-    unpack("musl-dev", &resolvers::musl(), install)?;
-    suites.iter().try_for_each(|suite| {
-        let fetched = suite.fetch(install);
-        fetched.with_context(|| format!("could not get the files of the suite {suite}"))
-    })
-}
-
-/// Unpacks a package that is not installed because it would start servers or take another one's place, unless that is done.
-fn unpack(package: &str, directory: &Path, install: Install) -> Result<()> {
-    if directory.is_dir() {
-        return Ok(());
+    let mut fetched = Vec::new();
+    for &suite in suites {
+        match suite.fetch(install) {
+            Ok(()) => fetched.push(suite),
+            Err(error) => not_run.push(format!("the suite {suite}: {error:#}")),
+        }
     }
-    ensure!(
-        install == Install::Allowed,
-        "{} not found: run this command once without --no-install and --offline",
-        workspace::relative(directory)
-    );
-    packages::unpack(package, directory)
+    Ok(fetched)
 }
 
 fn suites(options: &Options) -> Result<Vec<Suite>> {
@@ -333,26 +365,22 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
         },
         Some(Which::Cards) => vec![Suite::Cards(options.kernel.unwrap_or("6.12"))],
         Some(Which::Engines) => vec![match options.kernel {
-            Some(kernel) => Suite::DockerSwarm(options.docker, kernel, Stacks::Usual),
-            None => Suite::Engines(options.docker),
+            Some(kernel) => Suite::DockerSwarm(options.docker(), kernel, Stacks::Usual),
+            None => Suite::Engines(options.docker()),
         }],
         Some(Which::Stacks) => vec![match options.kernel {
-            Some(kernel) => Suite::DockerSwarm(options.docker, kernel, Stacks::Many),
-            None => Suite::Stacks(options.docker),
+            Some(kernel) => Suite::DockerSwarm(options.docker(), kernel, Stacks::Many),
+            None => Suite::Stacks(options.docker()),
         }],
         Some(Which::Vm) => match options.kernel {
             Some(kernel) => vms(&[kernel]),
             None => vms(&suite::KERNELS),
         },
         None => {
-            let engines = Suite::Engines(options.docker);
+            let engines = Suite::Engines(options.docker());
             let mut suites = vec![Suite::Unit, Suite::Program, engines, Suite::Netns];
-            if options.all {
-                suites.push(Suite::Services);
-                suites.extend(vms(&suite::KERNELS));
-            } else {
-                suites.extend(vms(&suite::DEFAULT_KERNELS));
-            }
+            suites.extend((options.extent() == Extent::Full).then_some(Suite::Services));
+            suites.extend(vms(&suite::DEFAULT_KERNELS));
             suites
         }
     })

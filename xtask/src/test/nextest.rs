@@ -46,13 +46,27 @@ fn is_usable(program: &Path) -> bool {
 }
 
 /// The command that runs the tests of cargo's `targets` that match the filterset.
-pub(super) fn command(program: &Path, targets: &[&str], filterset: &str) -> Command {
+pub(super) fn command(
+    program: &Path,
+    targets: &[&str],
+    filterset: &str,
+    is_privileged: bool,
+) -> Command {
     let mut nextest = workspace::like_cargo(program);
     nextest
         .args(["nextest", "run", "--workspace", "--cargo-quiet"])
         .args(targets)
-        // Tests that need files of this program are ignored by a plain `cargo test`.
-        .args(["--run-ignored=all", "--filterset", filterset]);
+        .args(["--filterset", filterset]);
+    if is_privileged {
+        let runner = format!(
+            "CARGO_TARGET_{}_UNKNOWN_LINUX_GNU_RUNNER",
+            env::consts::ARCH.to_uppercase()
+        );
+        // A plain `cargo test` ignores the tests that need root or files of this program.
+        nextest
+            .arg("--run-ignored=all")
+            .env(runner, ".config/as-nobody");
+    }
     if env::var_os("NEXTEST_TEST_THREADS").is_none() {
         let processors = thread::available_parallelism().map_or(1, NonZero::get);
         nextest.arg(format!(

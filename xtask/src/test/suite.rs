@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     architecture::Architecture,
-    build::ToolOptions,
+    build::{self, ToolOptions},
     debian::{self, RootfsBuilder},
     docker_plugin,
     package::{self, Programs},
@@ -30,6 +30,9 @@ pub(super) const DEFAULT_KERNELS: [&str; 2] = ["6.1", "6.12"];
 
 /// A kernel that lacks essential features.
 pub(super) const TOO_OLD: &str = "5.10";
+
+/// The test of `cargo xtask build-ebpf --log`.
+const LOGGING: &str = "program_log::a_dropped_packet_and_a_passed_one_are_in_the_agents_log";
 
 /// How much of its suites a run has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +68,7 @@ pub(super) enum Stacks {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Suite {
-    /// What needs neither a kernel nor root.
+    /// The tests beside the code.
     Unit,
     /// Every eBPF program, packet by packet.
     Program,
@@ -104,10 +107,6 @@ pub(super) struct Needs {
 }
 
 impl Suite {
-    pub(super) fn needs_root(self) -> bool {
-        !matches!(self, Self::Unit)
-    }
-
     pub(super) fn needs_agent(self) -> bool {
         !matches!(
             self,
@@ -168,6 +167,7 @@ impl Suite {
         if let Self::Engines(release) | Self::Stacks(release) | Self::DockerSwarm(release, ..) =
             self
         {
+            packages::ensure(&["binutils", "rpm"], install)?;
             engines(release, install)?;
         }
         if let Self::Vm(kernel) | Self::Cards(kernel) | Self::DockerSwarm(_, kernel, _) = self {
@@ -188,6 +188,15 @@ impl Suite {
             ..
         } = *settings;
         match self {
+            // That takes the compiler for eBPF.
+            Self::Netns
+                if settings.extent != Extent::Quick
+                    && filter.is_none_or(|it| LOGGING.contains(it)) =>
+            {
+                needs
+                    .files
+                    .push(("OVERLAY_TEST_OBJECT", build::logging_ebpf(tooling)?));
+            }
             Self::Unit | Self::Program | Self::Netns | Self::Services => {}
             Self::Upgrade => {
                 needs
