@@ -129,6 +129,7 @@ impl Drop for SmallFileSystem {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_real_full_file_system_refuses_writes_until_there_is_room() {
     let small = SmallFileSystem::mount();
     let directory = small.0.path();
