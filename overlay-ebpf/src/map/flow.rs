@@ -207,7 +207,7 @@ pub(crate) fn mark_table_used() {
     }
 }
 
-/// Queues a connection in place of the oldest one of this CPU's current shard. `evict` first gets a copy of that one's key and time:
+/// Queues a connection in place of the oldest one of this CPU's current shard. `evict` gets a copy of that one's key and time:
 /// another CPU may overwrite the queue's.
 #[inline(always)]
 pub(crate) fn replace_oldest(key: &FlowKey, flow: &Flow, evict: impl FnOnce(&FlowKey, u32)) {
@@ -216,11 +216,13 @@ pub(crate) fn replace_oldest(key: &FlowKey, flow: &Flow, evict: impl FnOnce(&Flo
     let Queued {
         key: oldest, made, ..
     } = unsafe { *place };
-    evict(&oldest, made);
+    // One key at a time: Linux 6.1 leaves this path no spare stack.
+    state::barrier();
     // SAFETY: the same, and no other reference exists.
     let place = unsafe { &mut *place };
     copy(key, &mut place.key);
     place.made = flow.last_seen;
+    evict(&oldest, made);
 }
 
 #[inline(always)]
