@@ -86,7 +86,7 @@ pub(crate) fn ensure(wanted: &[&str], install: Install) -> Result<()> {
         .try_for_each(|name| unpack(name, &tools::directory(name)))
 }
 
-/// Fails at once if [`ensure`] would have to install something, and may not or has no apt.
+/// Fails at once if [`ensure()`] would have to install something, and may not or has no apt.
 pub(crate) fn check(wanted: &[&str], install: Install) -> Result<()> {
     let describe = |name: &str| match program_of(name) {
         Some(program) if program != name => format!("{program} (Debian's {name})"),
