@@ -12,10 +12,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{TIMEOUT, eventually};
 
-/// How long a probe waits. Each expects an answer or a refusal.
-const ANSWERED: Duration = Duration::from_secs(3);
-
-/// How long a packet that must not arrive is waited for.
+/// How long a probe waits for an answer.
 pub(super) const PATIENCE: Duration = Duration::from_millis(300);
 
 /// What [`Servers`] answer.
@@ -105,7 +102,7 @@ pub(super) fn all(from: &Namespace, targets: &[(IpAddr, Port)]) -> Vec<Outcome> 
     let outcome = |&(address, port): &(IpAddr, Port)| {
         let tried = match port {
             Port::Tcp(port) => {
-                TcpStream::connect_timeout(&(address, port).into(), ANSWERED).map(drop)
+                TcpStream::connect_timeout(&(address, port).into(), PATIENCE).map(drop)
             }
             Port::Udp(port) => datagram((address, port).into()),
             Port::Icmp => echo(address),
@@ -128,7 +125,7 @@ pub(super) fn all(from: &Namespace, targets: &[(IpAddr, Port)]) -> Vec<Outcome> 
 
 fn datagram(to: SocketAddr) -> io::Result<()> {
     let socket = UdpSocket::bind(("::", 0))?;
-    socket.set_read_timeout(Some(ANSWERED))?;
+    socket.set_read_timeout(Some(PATIENCE))?;
     socket.connect(to)?;
     socket.send(b"")?;
     socket.recv(&mut [0; 64]).map(drop)
@@ -140,7 +137,7 @@ fn echo(to: IpAddr) -> io::Result<()> {
         IpAddr::V6(_) => (Domain::IPV6, Protocol::ICMPV6, 128),
     };
     let mut socket = Socket::new(domain, Type::DGRAM, Some(protocol))?;
-    socket.set_read_timeout(Some(ANSWERED))?;
+    socket.set_read_timeout(Some(PATIENCE))?;
     socket.connect(&SocketAddr::new(to, 0).into())?;
     socket.send(&[kind, 0, 0, 0, 0, 0, 0, 1])?;
     socket.read(&mut [0; 64]).map(drop)
