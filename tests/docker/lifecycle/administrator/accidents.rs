@@ -79,7 +79,8 @@ impl Administrator {
         }
         self.power_on(&[host]);
         self.on_manager(&deploy("lost", &format!("allow-from: '{RULE}'"), ""));
-        judge(&self.scene, &self.roles.members(), &["lost".to_owned()]);
+        judge(&self.scene, &self.roles.members(), &["lost".to_owned()])
+            .expect("a conclusive result");
         // More entries than the manager writes when it starts.
         self.on_manager(
             "for step in {1..50}; do overlay node update --label-add step=$step $(hostname); done",

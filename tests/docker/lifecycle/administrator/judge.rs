@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use overlay_tests::{interrupt, swarm::text};
 use serde_json::{Value, json};
 
@@ -149,25 +149,28 @@ fn ours_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
 }
 
 /// The node and the container of each task of the stack `old` that Docker has given up.
-fn given_up(scene: &Scene, manager: usize) -> Result<String> {
+fn given_up(scene: &Scene, manager: usize) -> Result<Vec<(String, String)>> {
     let filters = json!({"desired-state": ["shutdown"], "service": ["old_docker", "old_ours"]});
     let tasks = ask_docker(scene, manager, "tasks", &filters)?;
-    let line = |task| {
+    let pair = |task| {
         let container = text(task, &["Status", "ContainerStatus", "ContainerID"]).ok()?;
-        Some(format!("{} {container}\n", text(task, &["NodeID"]).ok()?))
+        Some((
+            text(task, &["NodeID"]).ok()?.to_owned(),
+            container.get(..12)?.to_owned(),
+        ))
     };
     Ok(tasks
         .as_array()
         .into_iter()
         .flatten()
-        .filter_map(line)
+        .filter_map(pair)
         .collect())
 }
 
 /// The nodes of those tasks `given_up` that answer at a service's names or at its published port.
 fn given_up_answers(
     scene: &Scene,
-    given_up: &str,
+    given_up: &[(String, String)],
     hosts: &[usize],
     service: &str,
 ) -> Result<BTreeSet<String>> {
@@ -181,10 +184,10 @@ fn given_up_answers(
         let report = scene.port(host, 8080).request_concurrently(10, 1)?;
         write!(answers, "{:?}", report.answers())?;
     }
-    let given_up = given_up.lines().filter_map(|line| line.split_once(' '));
     let answering = given_up
-        .filter(|(_, container)| container.get(..12).is_some_and(|it| answers.contains(it)));
-    Ok(answering.map(|(node, _)| node.to_owned()).collect())
+        .iter()
+        .filter(|(_, container)| answers.contains(container));
+    Ok(answering.map(|(node, _)| node.clone()).collect())
 }
 
 /// Both drivers are asked for tasks that were given up before, and ours last. So it has no less time than Docker's.
@@ -207,59 +210,40 @@ pub(super) fn only_running_tasks_answer(scene: &Scene, manager: usize, hosts: &[
     );
 }
 
-/// After a forced cluster, the gossip of Docker's workers may only look for the lost manager through which they have joined
-/// ("Failed to join memberlist"). Docker's driver then needs their restart. Ours must work before, so that this cures no fault of ours.
-pub(super) fn revive_control(scene: &Scene, hosts: &[usize], workers: &[usize]) {
-    let began = Instant::now();
-    while let Err(error) = ours_works(scene, hosts, "old") {
-        assert!(
-            began.elapsed() < PATIENCE,
-            "{error:#}\n{}",
-            state(scene, hosts)
-        );
-        interrupt::pause(PAUSE).expect("no interruption");
-    }
-    let has_returned = || ask_control(scene, hosts, "old", &mut None).is_ok();
-    if interrupt::wait_until(REPLACED, has_returned).expect("no interruption") {
-        return;
-    }
-    println!("note: Docker's own driver needs a restart of the workers after a forced cluster");
-    for &worker in workers {
-        // A node that registers just as its heartbeat expires can stay down.
-        scene.sh(
-            worker,
-            "systemctl stop docker.socket docker; sleep 20; systemctl start docker",
-        );
-    }
-}
-
-/// Returns by how much our driver was later, at most.
-pub(super) fn judge(scene: &Scene, hosts: &[usize], stacks: &[String]) -> Duration {
+/// Returns by how much our driver was later, at most. An error means that ours carries every stack and Docker's does not.
+pub(super) fn judge(scene: &Scene, hosts: &[usize], stacks: &[String]) -> Result<Duration> {
     // All at once: the probes of one stack must not use up another's minute.
     thread::scope(|scope| {
         let threads: Vec<_> = stacks
             .iter()
             .map(|it| scope.spawn(|| judge_stack(scene, hosts, it)))
             .collect();
-        let delays = threads
+        let delays: Vec<_> = threads
             .into_iter()
-            .map(|it| it.join().expect("a stack that works"));
-        delays.max().unwrap_or_default()
+            .map(|it| it.join().expect("a stack that works"))
+            .collect();
+        delays
+            .into_iter()
+            .try_fold(Duration::ZERO, |most, delay| Ok(most.max(delay?)))
     })
 }
 
-fn judge_stack(scene: &Scene, hosts: &[usize], stack: &str) -> Duration {
+fn judge_stack(scene: &Scene, hosts: &[usize], stack: &str) -> Result<Duration> {
     let (began, mut control) = (Instant::now(), None);
     loop {
         let docker = ask_control(scene, hosts, stack, &mut control).map(|since| since.elapsed());
+        let is_overdue = began.elapsed() > PATIENCE;
         match (docker, ours_works(scene, hosts, stack)) {
             (Ok(late), ours) if late > LIMIT => panic!(
                 "only Docker's driver carries {stack}: {ours:?}\n{}",
                 state(scene, hosts)
             ),
-            (Ok(late), Ok(())) => return late,
-            (Err(error), ours) if began.elapsed() > PATIENCE => panic!(
-                "inconclusive: Docker's own driver fails {stack}: {error:#}; ours: {ours:?}\n{}",
+            (Ok(late), Ok(())) => return Ok(late),
+            (Err(error), Ok(())) if is_overdue => {
+                bail!("Docker's own driver fails {stack}: {error:#}")
+            }
+            (Err(error), Err(ours)) if is_overdue => panic!(
+                "both drivers fail {stack}. Docker's: {error:#}; ours: {ours:#}\n{}",
                 state(scene, hosts)
             ),
             _ => interrupt::pause(PAUSE).expect("no interruption"),

@@ -7,13 +7,13 @@ mod history;
 mod judge;
 mod steady;
 
-use std::{fs, path::Path, process::Command, time::Instant};
+use std::{fs, mem, path::Path, process::Command, time::Instant};
 
 use overlay_tests::{debian::docker::INSTALL_PACKAGE, interrupt, process, setting::number};
 
 use self::{
     history::{Data, Fault, HOSTS, PORTS, Role, Roles, Secret, Step, generate},
-    judge::{RULE, deploy, judge, only_running_tasks_answer, open_tasks, revive_control},
+    judge::{RULE, deploy, judge, only_running_tasks_answer, open_tasks, state},
 };
 use crate::{A, AGREED, B, C, NAMES, Scene};
 
@@ -22,6 +22,8 @@ struct Administrator {
     roles: Roles,
     /// How many stacks were deployed after `old`. The last of them is kept for the next step.
     stacks: usize,
+    /// Whether the stacks were not judged since `--force-new-cluster`.
+    is_just_forced: bool,
 }
 
 impl Administrator {
@@ -49,6 +51,7 @@ impl Administrator {
             scene,
             roles,
             stacks: 0,
+            is_just_forced: false,
         }
     }
 
@@ -61,9 +64,7 @@ impl Administrator {
             self.remove_former_nodes();
             println!("  took {:.0?}", began.elapsed());
             let (members, managers) = (self.roles.members(), self.roles.with(&[Role::Manager]));
-            if matches!(step, Step::Force(_) | Step::Restore(_)) {
-                revive_control(&self.scene, &members, &self.roles.with(&[Role::Worker]));
-            }
+            self.is_just_forced = matches!(step, Step::Force(_) | Step::Restore(_));
             self.check(&members);
             steady::judge(&self.scene, step, &members, &managers);
         }
@@ -92,7 +93,15 @@ impl Administrator {
             .chain(last.clone())
             .collect();
         let began = Instant::now();
-        let delay = judge(&self.scene, hosts, &stacks);
+        let mut verdict = judge(&self.scene, hosts, &stacks);
+        if let (true, Err(error)) = (mem::take(&mut self.is_just_forced), &verdict) {
+            println!("note: only our driver works until the workers' dockerd restarts: {error:#}");
+            self.restart_workers();
+            verdict = judge(&self.scene, hosts, &stacks);
+        }
+        let delay = verdict.unwrap_or_else(|error| {
+            panic!("inconclusive: {error:#}\n{}", state(&self.scene, hosts))
+        });
         println!(
             "  works after {:.0?}, up to {delay:.0?} after Docker's driver",
             began.elapsed()
@@ -101,6 +110,18 @@ impl Administrator {
         if let Some(last) = last {
             self.scene
                 .await_success(manager, &format!("docker stack rm {last}"));
+        }
+    }
+
+    /// After a forced cluster, the gossip of Docker's workers may only look for the lost manager through which they have joined
+    /// ("Failed to join memberlist").
+    fn restart_workers(&self) {
+        for worker in self.roles.with(&[Role::Worker]) {
+            // A node that registers just as its heartbeat expires can stay down.
+            self.scene.sh(
+                worker,
+                "systemctl stop docker.socket docker; sleep 20; systemctl start docker",
+            );
         }
     }
 
