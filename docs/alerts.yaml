@@ -5,7 +5,7 @@ groups:
       - alert: OverlayAgentDown
         expr: up{job="overlay"} == 0
         for: 5m
-        annotations: {summary: "The agent of {{ $labels.instance }} does not answer. Its traffic goes on."}
+        annotations: {summary: "The agent of {{ $labels.instance }} does not answer. Packets flow, but names of services do not resolve there."}
       - alert: OverlayNodeDown
         expr: max by (job) (overlay_gossip_members{state="down"}) > 0
         for: 5m
@@ -30,8 +30,12 @@ groups:
         expr: overlay_problems{kind="path"} > 0
         for: 2m
         annotations: {summary: "Packets between {{ $labels.instance }} and another node are lost. Run overlay doctor there."}
+      - alert: OverlayWorkerCutOff
+        expr: overlay_problems{kind="managers"} > 0
+        for: 2m
+        annotations: {summary: "{{ $labels.instance }} reaches no manager, and learns of no new service. Run overlay doctor there."}
       - alert: OverlayProblems
-        expr: overlay_problems{kind!="path"} > 0
+        expr: overlay_problems{kind!~"path|managers"} > 0
         for: 10m
         annotations: {summary: "A problem of the kind {{ $labels.kind }} lasts. Run overlay doctor on {{ $labels.instance }}."}
       - alert: OverlayCertificateExpires

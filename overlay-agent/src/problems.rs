@@ -34,6 +34,8 @@ pub(crate) enum Kind {
     Group,
     /// The path to another node.
     Path,
+    /// A worker's connection to the managers.
+    Managers,
 }
 
 impl Kind {
@@ -41,13 +43,14 @@ impl Kind {
         [Self::Network, Self::Service, Self::Container, Self::Node];
 
     /// These end with the data plane.
-    pub(crate) const OF_PLANE: [Self; 6] = [
+    pub(crate) const OF_PLANE: [Self; 7] = [
         Self::DataPlane,
         Self::Routes,
         Self::File,
         Self::Announcement,
         Self::Group,
         Self::Path,
+        Self::Managers,
     ];
 
     pub(crate) fn all() -> impl Iterator<Item = Self> {
@@ -71,6 +74,7 @@ impl Kind {
             Self::Announcement => "announcement",
             Self::Group => "group",
             Self::Path => "path",
+            Self::Managers => "managers",
         }
     }
 }
@@ -81,8 +85,8 @@ pub(crate) struct Problem {
     pub(crate) service: Option<String>,
     pub(crate) detail: String,
     pub(crate) remedy: String,
-    /// Whether it keeps all tasks on this node from starting.
-    pub(crate) stops_tasks: bool,
+    /// Whether it breaks traffic or the start of a task. Some kinds always do.
+    pub(crate) is_outage: bool,
 }
 
 impl Problem {
@@ -91,7 +95,7 @@ impl Problem {
             service: None,
             detail: detail.into(),
             remedy: remedy.into(),
-            stops_tasks: false,
+            is_outage: false,
         }
     }
 
@@ -103,9 +107,9 @@ impl Problem {
     }
 
     #[must_use]
-    pub(crate) fn stopping_tasks(self) -> Self {
+    pub(crate) fn outage(self) -> Self {
         Self {
-            stops_tasks: true,
+            is_outage: true,
             ..self
         }
     }

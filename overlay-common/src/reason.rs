@@ -38,7 +38,7 @@ reasons! {
     SpoofedAddress = 4, "spoofed-address", "the container used a source IP address that is not its own; source-check=off allows unused addresses";
     /// No endpoint and no route has the destination.
     NoRoute = 5, "no-route", "no endpoint in the network has this address; see `overlay explain`";
-    /// Nobody listens to a multicast or broadcast frame, or it is a membership report.
+    /// Nobody listens to a multicast or broadcast frame.
     Multicast = 6, "multicast", "no other endpoint listens to the group; listeners on other nodes need a network with --opt multicast";
     /// Neither IPv4, IPv6 nor ARP.
     UnsupportedProtocol = 7, "unsupported-protocol", "only IPv4, IPv6 and ARP are supported";
@@ -61,8 +61,9 @@ reasons! {
     Torn = 15, "torn", "the kernel could not resize or rewrite the packet, usually because it is out of memory";
     /// An ARP request or neighbour solicitation for an address that no endpoint has.
     NoNeighbour = 16, "no-neighbour", "a container tried to resolve an address that no endpoint in the network has";
-    /// The endpoint's own duplicate-address detection, which must not be answered.
-    OwnAddressCheck = 17, "own-address-check", "a container ran duplicate address detection for its own address; these probes are never answered";
+    /// A message that every kernel sends to its link, and that needs no answer: a check or an announcement of its own address,
+    /// a router solicitation, a membership report. Nothing is lost, so it counts as [`Consumed`](crate::walk::Walk::Consumed).
+    Housekeeping = 17, "own-address-check", "a container ran duplicate address detection for its own address; only releases before 0.5.0 count that as a drop";
     /// An ARP packet that is not a request.
     ArpIgnored = 18, "arp-ignored", "an ARP reply or announcement, which the data plane ignores";
     /// A neighbour-discovery message that is not a solicitation.

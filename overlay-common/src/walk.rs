@@ -31,6 +31,8 @@ pub enum Walk {
     Switched = 11,
     /// One copy of a multicast or broadcast frame.
     Copied = 12,
+    /// [Housekeeping](crate::reason::Reason::Housekeeping) of a container's kernel, which ends at the program.
+    Consumed = 13,
     /// From a container to a VIP, sent on to a task.
     Balanced = 20,
     /// A task's reply, delivered with the VIP as its source.
@@ -75,7 +77,7 @@ pub enum Walk {
 
 impl Walk {
     /// Every walk, in the order of its number.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 33] = [
         Self::Local,
         Self::Encapsulated,
         Self::Device,
@@ -88,6 +90,7 @@ impl Walk {
         Self::LeftToKernel,
         Self::Switched,
         Self::Copied,
+        Self::Consumed,
         Self::Balanced,
         Self::BalancedReply,
         Self::Reset,
@@ -125,6 +128,7 @@ impl Walk {
             Self::LeftToKernel => "left-to-kernel",
             Self::Switched => "switched",
             Self::Copied => "copied",
+            Self::Consumed => "consumed",
             Self::Balanced => "balanced",
             Self::BalancedReply => "balanced-answer",
             Self::Reset => "reset",

@@ -50,7 +50,10 @@ fn client(swarm: &Swarm, place: usize, name: &str) -> Container {
 
 /// The tasks that answer many flows; none if a flow is not answered.
 fn answering(from: &Namespace, to: SocketAddr) -> BTreeSet<String> {
-    let target = Target::udp(from, to, RequestKind::Udp);
+    let target = Target {
+        timeout: overlay_tests::traffic::sockets::TIMEOUT,
+        ..Target::udp(from, to, RequestKind::Udp)
+    };
     if !target.request().expect("a request").is_answered() {
         return BTreeSet::new();
     }

@@ -34,7 +34,7 @@ fn thirty_nodes_attach_to_one_default_network() {
 }
 
 #[test]
-fn the_doctor_warns_of_a_network_whose_addresses_cannot_rest() {
+fn the_doctor_fails_when_endpoints_and_virtual_ips_fill_a_network() {
     let swarm = Swarm::start(&["a"], 1).expect("a swarm");
     swarm
         .network("small", &["--subnet", "10.9.0.0/29"])
@@ -48,10 +48,15 @@ fn the_doctor_warns_of_a_network_whose_addresses_cannot_rest() {
 
     let _most = [1, 2, 3, 4].map(guest);
     assert!(!diagnosis().contains("in use in network small"));
-    let _last = guest(5);
+    swarm[0]
+        .overlay(&["service", "create", "--name", "web", "--network", "small"])
+        .expect("a service");
 
-    let said = diagnosis();
-    assert!(said.contains("5 of 5 in use in network small"), "{said}");
+    overlay_tests::eventually(AGREED, "the network is full", || {
+        swarm[0]
+            .doctor_fails_with("5 of 5 in use in network small")
+            .expect("a report")
+    });
 }
 
 #[test]

@@ -189,8 +189,9 @@ fn a_service_publishes_a_long_range_without_the_port_of_a_process() {
         "the host's process has lost its port"
     );
     eventually(AGREED, "a report about it", || {
-        let doctor = swarm[0].overlay_json(&["doctor"]).expect("no fault");
-        doctor.to_string().contains("port 15000/udp")
+        swarm[0]
+            .doctor_fails_with("port 15000/udp")
+            .expect("a report")
     });
 }
 

@@ -77,11 +77,6 @@ fn every_drop_has_its_reason_and_nothing_else_is_counted() {
             Reason::Malformed,
         ),
         (
-            "its own address check",
-            packet::arp(1, CLIENT_MAC, [0; 4], CLIENT),
-            Reason::OwnAddressCheck,
-        ),
-        (
             "nobody asked for",
             packet::arp(1, CLIENT_MAC, CLIENT, NOBODY),
             Reason::NoNeighbour,
@@ -96,11 +91,6 @@ fn every_drop_has_its_reason_and_nothing_else_is_counted() {
             packet::arp(1, CLIENT_MAC, SERVER, NOBODY),
             Reason::SpoofedAddress,
         ),
-        (
-            "its own IPv6 address check",
-            packet::solicitation(CLIENT_MAC, [0; 16], CLIENT_V6),
-            Reason::OwnAddressCheck,
-        ),
     ];
     for (description, packet, reason) in cases {
         let outcome = fixture.run(FROM_CONTAINER, &packet);
@@ -108,6 +98,23 @@ fn every_drop_has_its_reason_and_nothing_else_is_counted() {
         assert_eq!(outcome.action, Action::Drop, "{description}");
         assert_eq!(outcome.reasons, [(reason, 1)], "{description}");
         assert_eq!(outcome.walks, [], "{description}");
+    }
+}
+
+#[test]
+fn a_check_of_its_own_address_is_neither_answered_nor_counted_as_a_drop() {
+    let mut fixture = Fixture::new();
+    for packet in [
+        packet::arp(1, CLIENT_MAC, [0; 4], CLIENT),
+        packet::solicitation(CLIENT_MAC, [0; 16], CLIENT_V6),
+    ] {
+        let outcome = fixture.run(FROM_CONTAINER, &packet);
+
+        assert_eq!(outcome.action, Action::Drop);
+        assert_eq!(
+            (outcome.walks, outcome.reasons),
+            (vec![(Walk::Consumed, 1)], vec![])
+        );
     }
 }
 

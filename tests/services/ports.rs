@@ -37,13 +37,7 @@ fn a_port_in_use_is_refused_with_its_holder() {
 
     // The other hosts publish the service, and this one reports that it cannot.
     let _service = web(&swarm, &["--publish", "8080:80"], &[0]);
-    let is_reported = || {
-        let checks = swarm[1].overlay_json(&["doctor"]).expect("no fault");
-        let mut all = checks.as_array().expect("a list").iter();
-        let ports = all.find(|check| check["name"] == "published ports");
-        let detail = ports.and_then(|check| check["detail"].as_str());
-        detail.is_some_and(|detail| detail.contains(name.trim()))
-    };
+    let is_reported = || swarm[1].doctor_fails_with(name.trim()).expect("a report");
     eventually(Duration::from_secs(10), "is reported", is_reported);
     drop(held);
 }

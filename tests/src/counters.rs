@@ -7,11 +7,10 @@ use serde::Deserialize;
 
 use crate::Host;
 
-/// Replies of the node itself, whose number depends on the kernels of the containers.
-const ANSWERS: [&str; 2] = ["arp-answered", "neighbour-answered"];
+/// What the node itself handles. Its amount depends on the kernels of the containers.
+const ANSWERS: [&str; 3] = ["arp-answered", "neighbour-answered", "consumed"];
 
-/// Drops of packets that the kernel of every container sends by itself: multicast listener reports, router
-/// solicitations, and duplicate address detection for its link-local address.
+/// The drops as which releases before 0.5.0 count `consumed` packets.
 const CHATTER: [&str; 3] = ["multicast", "neighbour-ignored", "own-address-check"];
 
 /// Packets by the name of their walk, and by the reason for a drop; zeros are left out.

@@ -293,6 +293,12 @@ impl Host {
         Ok(failed.map(Value::to_string).collect())
     }
 
+    /// Whether a failed check of `doctor` has this text.
+    pub fn doctor_fails_with(&self, text: &str) -> Result<bool> {
+        let mut findings = self.findings(&[])?.into_iter();
+        Ok(findings.any(|it| it.contains(r#""verdict":"fail""#) && it.contains(text)))
+    }
+
     /// The agent's status. Tests poll it, so it comes from the API: a process for each look would take most of an emulated
     /// machine's time.
     pub fn status(&self) -> Result<Value> {

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use crate::{files, workspace};
 
 /// The directories with pages.
-const DIRECTORIES: [&str; 4] = ["", "docs", "docs/internals", "tests"];
+const DIRECTORIES: [&str; 5] = ["", "docs", "docs/internals", "docs/without-swarm", "tests"];
 
 /// `root` is the repository, or the documentation of a package.
 pub(crate) fn check(root: &Path) -> Result<()> {

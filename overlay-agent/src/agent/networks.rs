@@ -7,7 +7,8 @@ use overlay_api::{
     types::{NetworkCreate, NetworkCreated, NetworkUpdate},
 };
 use overlay_cluster::state::{
-    Change, CreateNetwork, Family, Reply, check_node_options, without_effect,
+    Change, CreateNetwork, Family, Reply, adopt_encrypted, check_node_options,
+    only_docker_encrypts, without_effect,
 };
 use overlay_model::{
     ClusterNetwork, ClusterService, NetworkId, NodeId, SHORT_ID, policy::Direction, spelling,
@@ -23,13 +24,17 @@ impl Agent {
         mut call: NetworkCreate,
     ) -> Result<NetworkCreated, ApiError> {
         spelling::adopt_labels(&mut call.options, &mut call.labels);
+        adopt_encrypted(&mut call.options);
         let access = self.access()?;
         let families = [(Family::Ipv4, call.ipv4), (Family::Ipv6, call.ipv6)];
         let families = families.into_iter().filter(|(_, is_wanted)| *is_wanted);
         let families = families.map(|(family, _)| family).collect();
         check_node_options(&call.options)
             .map_err(|refusal| ApiError::bad_request(refusal.to_string()))?;
-        let warning = without_effect(&call.options);
+        let warnings = [
+            without_effect(&call.options),
+            only_docker_encrypts(&call.options),
+        ];
         // Docker's swarm chooses subnets without a look at the hosts, and has already accepted this network.
         let host_routes = if call.labels.contains_key(ClusterService::OF_DOCKER) {
             Vec::new()
@@ -58,7 +63,7 @@ impl Agent {
         {
             Reply::Network { id, .. } => Ok(NetworkCreated {
                 id,
-                warnings: warning.into_iter().collect(),
+                warnings: warnings.into_iter().flatten().collect(),
             }),
             Reply::Done | Reply::Leases(_) | Reply::Reaped(_) | Reply::Service { .. } => Err(
                 ApiError::unavailable("unexpected response from the managers: no network ID"),

@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Run the overlay agent on this node
 ///
-/// SIGTERM and SIGINT stop the agent. The eBPF programs and maps stay in the kernel, so traffic continues.
+/// SIGTERM and SIGINT stop the agent. The eBPF programs and maps stay in the kernel, so packets flow, but names of services do not resolve on this node.
 #[derive(Debug, Parser)]
 #[command(name = "overlay-agent", version)]
 struct Arguments {
@@ -254,7 +254,7 @@ async fn run_until_signalled(settings: Settings) -> anyhow::Result<()> {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
-    tracing::info!("stopping; eBPF programs and maps stay loaded, so traffic continues to flow");
+    tracing::info!("stopping; eBPF programs and maps stay loaded");
     cancel.cancel();
     tokio::select! {
         ended = running => ended,

@@ -42,7 +42,16 @@ pub(super) struct Step {
 
 impl Step {
     pub(super) fn problem(&self, error: ApiError) -> Problem {
-        Problem::failed(&format!("could not {}", self.action), error).of_service(&self.service)
+        let is_outage = if let Change::UpdateService { edit, .. } = &self.change {
+            !edit.add_ports.is_empty() || !edit.add_networks.is_empty()
+        } else {
+            matches!(self.change, Change::CreateService(_))
+        };
+        Problem {
+            is_outage,
+            ..Problem::failed(&format!("could not {}", self.action), error)
+                .of_service(&self.service)
+        }
     }
 }
 

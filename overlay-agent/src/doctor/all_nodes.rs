@@ -7,14 +7,16 @@ use overlay_api::{
     ApiError,
     types::{Check, CheckVerdict, NodeState},
 };
-use overlay_cluster::server::Managers as _;
 use overlay_model::Member;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{diagnose, failure, ok, warn};
+use super::{diagnose, docker_swarm::ready_nodes, fail, failure, finding, ok, warn};
 use crate::{
     agent::Agent,
-    status::nodes::{members, state},
+    status::{
+        managers::observed_nodes,
+        nodes::{members, state},
+    },
     swarm::{Access, questions::Question},
 };
 
@@ -33,19 +35,19 @@ pub(crate) async fn collect(agent: &Agent) -> Result<Vec<Check>, ApiError> {
     let present = members(&access)
         .into_iter()
         .filter(|(_, is_present)| *is_present);
-    let access = &access;
+    let (access, ready) = (&access, &ready_nodes(agent, &access).await);
     let asking = stream::iter(present).map(|(node, _)| async move {
         let findings = if node.id == access.local.node {
             findings(agent).await
         } else {
             let late = |_elapsed| {
-                vec![warn(
+                vec![fail(
                     NAME,
                     "its checks took too long",
                     "run `overlay doctor` there",
                 )]
             };
-            timeout_at(deadline, ask(access, &node))
+            timeout_at(deadline, ask(access, &node, ready.contains(&node.id)))
                 .await
                 .unwrap_or_else(late)
         };
@@ -101,13 +103,18 @@ async fn findings(agent: &Agent) -> Vec<Check> {
     }
 }
 
-async fn ask(access: &Access, node: &Member) -> Vec<Check> {
+async fn ask(access: &Access, node: &Member, is_ready_in_docker: bool) -> Vec<Check> {
     let port = node.gossip.port();
     let remedy = format!(
         "run `overlay doctor` there, and check that port {port} is open for UDP and TCP in both directions"
     );
     if state(access, node.id) != NodeState::Ready {
-        return vec![warn(NAME, "not checked: it is down", remedy)];
+        return vec![finding(
+            is_ready_in_docker,
+            NAME,
+            "not checked: it is down",
+            remedy,
+        )];
     }
     let question = Question::Findings(rand::random());
     while let Some(answer) = access
@@ -120,16 +127,21 @@ async fn ask(access: &Access, node: &Member) -> Vec<Check> {
             None => sleep(INTERVAL).await,
         }
     }
-    let agents = access.manager().map(|it| it.known_agents().latest());
-    let version = agents.and_then(|mut agents| agents.remove(&node.id)?.version);
-    vec![if version.as_deref() == Some(env!("CARGO_PKG_VERSION")) {
-        warn(NAME, "not checked: it does not answer this manager", remedy)
-    } else {
-        ok(
-            NAME,
-            format!(
-                "not checked: it runs an earlier release, or port {port}/udp is closed; run `overlay doctor` there"
-            ),
-        )
-    }]
+    let observed = observed_nodes(access)
+        .await
+        .into_iter()
+        .find(|it| it.id == node.id);
+    let version = observed.and_then(|it| it.description.engine_version);
+    // 0.1.0 names no version, and is never linked to Docker's nodes.
+    vec![
+        if version.map_or(is_ready_in_docker, |it| it == env!("CARGO_PKG_VERSION")) {
+            fail(NAME, "not checked: it does not answer this manager", remedy)
+        } else {
+            warn(
+                NAME,
+                format!("not checked: it runs an earlier release, or port {port}/udp is closed"),
+                "run `overlay doctor` there, or upgrade it",
+            )
+        },
+    ]
 }

@@ -12,7 +12,7 @@ use overlay_datapath::{
     control::{Expected, Inspect as _, Table},
 };
 
-use super::{chain, fail, is_nearly_full, ok, some_of, warn};
+use super::{chain, fail, finding, is_nearly_full, ok, some_of, warn};
 use crate::{plumbing::endpoint_states, shared::Shared};
 
 /// The mounts of the host, `proc_pid_mountinfo(5)`.
@@ -137,7 +137,8 @@ pub(crate) fn connections(status: &Status) -> Option<Check> {
         .map(|owner| format!("{} has {}", owner.name, owner.entries))
         .collect();
     (entries * 10 >= capacity * 7).then(|| {
-        warn(
+        finding(
+            entries >= capacity - capacity / 5,
             "connections",
             format!(
                 "{entries} of {capacity} entries are in use; from four fifths on, whoever has most gets no new connections: {}",
@@ -169,6 +170,7 @@ pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
         (Table::Rule, "routes"),
         (Table::Ports, "routes"),
     ];
+    let mut is_full = false;
     let full: Vec<String> = KEYS
         .iter()
         .filter_map(|(table, key)| {
@@ -179,6 +181,7 @@ pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
                 max_entries,
                 ..
             } = map;
+            is_full |= entries >= max_entries;
             is_nearly_full(*entries, *max_entries)
                 .then(|| format!("{name} uses {entries} of {max_entries} entries (`{key}`)"))
         })
@@ -187,7 +190,7 @@ pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
         "increase the limit in datapath.limits, then {}",
         restart_agent()
     );
-    (!full.is_empty()).then(|| warn("limits", some_of(&full), remedy))
+    (!full.is_empty()).then(|| finding(is_full, "limits", some_of(&full), remedy))
 }
 
 /// Whether every endpoint's interface exists and is up.

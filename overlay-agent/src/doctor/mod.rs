@@ -1,22 +1,27 @@
 //! `overlay doctor`: checks for anything that could keep this node from working. Each check has a verdict and a remedy.
+//!
+//! A check fails if traffic or the start of a task is broken. It warns of risks, and of what may be intended.
 
 mod addresses;
 pub(crate) mod all_nodes;
 mod bridge;
 mod cluster;
 mod datapath;
+mod docker_swarm;
 mod encryption;
 pub(crate) mod engine;
 mod host;
 mod interface_counters;
 mod names;
 mod offload;
+mod options;
 mod outside;
 mod policies;
 mod problems;
 mod rules;
 mod sockets;
 mod subnets;
+mod taken_ports;
 mod underlay;
 
 use std::{net::SocketAddr, time::Duration};
@@ -31,7 +36,7 @@ use overlay_cluster::pki::Validity;
 use overlay_config::DockerSettings;
 use overlay_datapath::{bpf::map_uses, control::Expected};
 use overlay_docker::engine::Engine;
-use overlay_model::{chain, policy::Names};
+use overlay_model::{ClusterNetwork, chain, policy::Names};
 use rules::ClusterPorts;
 pub(crate) use rules::{ban, check_opened_chains, check_output_rules, dropping_rule};
 use tokio::time::timeout;
@@ -63,7 +68,12 @@ pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
         gossip: access.local.gossip.port(),
         manager: access.manager().map(|_| access.local.listen.port()),
     });
-    let mut checks = this_host_at_rest(agent, &plane, ports).await?;
+    let (checks, allocated) = tokio::join!(
+        this_host_at_rest(agent, &plane, ports),
+        docker_swarm::allocated_addresses(agent)
+    );
+    let mut checks = checks?;
+    checks.extend(subnets::nearly_full(&plane.shared, &allocated));
     let mut of_cluster = Vec::new();
     if let Ok(access) = agent.access() {
         let (report, tested) =
@@ -125,7 +135,7 @@ fn integrations(agent: &Agent) -> Vec<Check> {
         }
         checks.extend(docker_records(&records.damaged()));
     }
-    checks.extend(listed.into_iter().map(problems::check));
+    checks.extend(listed.into_iter().filter_map(problems::check));
     checks
 }
 
@@ -158,10 +168,11 @@ fn this_host(
     checks.extend(offload::cards(shared));
     checks.extend(underlay::ipsec(shared));
     checks.push(underlay::ports(shared));
+    checks.extend(taken_ports::check(shared));
     checks.extend(underlay::port_addresses(shared));
     checks.extend(underlay::mtus(shared));
     checks.extend(subnets::overlaps(shared));
-    checks.extend(subnets::nearly_full(shared));
+    checks.extend(options::mistakes(shared));
     checks.push(host::neighbours(shared));
     checks.push(host::source_ports());
     checks.extend(outside::access(shared));
@@ -313,6 +324,31 @@ fn fail(name: &str, detail: impl Into<String>, remedy: impl Into<String>) -> Che
     Check {
         verdict: CheckVerdict::Fail,
         ..warn(name, detail, remedy)
+    }
+}
+
+fn finding(
+    is_outage: bool,
+    name: &str,
+    detail: impl Into<String>,
+    remedy: impl Into<String>,
+) -> Check {
+    if is_outage {
+        fail(name, detail, remedy)
+    } else {
+        warn(name, detail, remedy)
+    }
+}
+
+/// The networks of the cluster, also those that this node does not have.
+fn all_networks(shared: &Shared) -> Vec<ClusterNetwork> {
+    let zone = shared.names.zone();
+    let networks = &zone.view().networks;
+    // A static cluster has no view.
+    if networks.is_empty() {
+        shared.desired().networks.clone()
+    } else {
+        networks.values().cloned().collect()
     }
 }
 

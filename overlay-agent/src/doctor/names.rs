@@ -11,7 +11,7 @@ use std::{
 use overlay_api::types::Check;
 use overlay_dns::{NetnsFile, ResolvConf, is_dns_name};
 
-use super::{ok, some_of, warn};
+use super::{fail, ok, some_of, warn};
 use crate::shared::Shared;
 
 /// Timeout for all resolvers together.
@@ -32,7 +32,7 @@ pub(super) fn server(shared: &Shared) -> Check {
     let listeners = shared.names.state().listeners;
     let problems: Vec<String> = listeners.values().flatten().cloned().collect();
     if !problems.is_empty() {
-        return warn(
+        return fail(
             NAME,
             some_of(&problems),
             "free the port or set dns.addresses; the agent retries every second",

@@ -125,7 +125,7 @@ fn exhaustion(shared: &Shared) -> Option<Check> {
     let drops = shared.tracking.look()?;
     let number = |name: &str| fs::read_to_string(format!("{TRACKING}{name}")).unwrap_or_default();
     drops.has_grown_within(RECENT).then(|| {
-        warn(
+        fail(
             NAME,
             format!(
                 "connection tracking has dropped {} of new connections: no source port was free for a server, or its \

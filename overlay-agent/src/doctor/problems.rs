@@ -5,7 +5,7 @@ use std::time::Duration;
 use overlay_api::types::Check;
 use overlay_model::count;
 
-use super::{cluster::duration, fail, ok, some_of, warn};
+use super::{cluster::duration, finding, ok, some_of, warn};
 use crate::{
     problems::{Kind, Listed, Problem},
     swarm::paths::Tested,
@@ -23,29 +23,30 @@ pub(super) fn check(
         problem,
         since,
     }: Listed,
-) -> Check {
+) -> Option<Check> {
     let Problem {
         mut detail,
         remedy,
-        stops_tasks,
+        is_outage,
         ..
     } = problem;
     if since.elapsed() >= OLD {
         detail = format!("{detail} (for {})", duration(since.elapsed().as_secs()));
     }
-    let name = match kind {
-        Kind::Path => return fail(PATHS, detail, remedy),
-        Kind::DataPlane => return fail("data plane", detail, remedy),
-        Kind::Driver => return fail(DOCKER, detail, remedy),
-        Kind::Node if stops_tasks => return fail(DOCKER, detail, remedy),
-        Kind::Network | Kind::Service | Kind::Container | Kind::Node => DOCKER,
-        Kind::Policy => "policies",
-        Kind::Routes => "reply routes",
-        Kind::File => "endpoint files",
-        Kind::Announcement => "announcements",
-        Kind::Group => "multicast",
+    let (name, is_outage) = match kind {
+        Kind::Path => (PATHS, true),
+        Kind::DataPlane => ("data plane", true),
+        Kind::Driver => (DOCKER, true),
+        Kind::Routes => ("reply routes", true),
+        Kind::Announcement => ("announcements", true),
+        Kind::Group => ("multicast", true),
+        Kind::Network | Kind::Service | Kind::Container | Kind::Node => (DOCKER, is_outage),
+        Kind::Policy => ("policies", is_outage),
+        Kind::File => ("endpoint files", is_outage),
+        // The checks of the cluster ask the managers themselves.
+        Kind::Managers => return None,
     };
-    warn(name, detail, remedy)
+    Some(finding(is_outage, name, detail, remedy))
 }
 
 /// The paths without a problem, and those that could not be tested.
@@ -53,6 +54,7 @@ pub(super) fn paths(
     Tested {
         working,
         silent,
+        without_echo,
         others,
     }: &Tested,
 ) -> impl Iterator<Item = Check> {
@@ -61,6 +63,13 @@ pub(super) fn paths(
             PATHS,
             format!("not tested: the paths to and from {}", some_of(silent)),
             "upgrade nodes that run a release before 0.4.0; otherwise check the gossip's UDP port, and the logs of both agents",
+        )
+    });
+    let without_echo = (!without_echo.is_empty()).then(|| {
+        warn(
+            PATHS,
+            format!("no answer to ping from {}: if the agent stops there, the running tasks are cut off", some_of(without_echo)),
+            "allow ICMP echo in all firewalls between the nodes",
         )
     });
     let parts = [
@@ -75,5 +84,5 @@ pub(super) fn paths(
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
     let working = (!working.is_empty()).then(|| ok(PATHS, parts.join("; ")));
-    working.into_iter().chain(untested)
+    working.into_iter().chain(untested).chain(without_echo)
 }

@@ -87,7 +87,7 @@ pub(super) fn routes(shared: &Shared) -> Check {
             },
         )
     } else {
-        warn(
+        fail(
             NAME,
             format!("no route to {}", some_of(&unroutable)),
             "check `ip route get ADDRESS`; the agent uses a new route as soon as it appears",
@@ -203,7 +203,7 @@ pub(super) fn ports(shared: &Shared) -> Check {
     let configured = shared.settings.services.xdp;
     let summary = shared.summary();
     if !summary.refused_ports.is_empty() {
-        return warn(
+        return fail(
             NAME,
             format!(
                 "not served on this node: {}",

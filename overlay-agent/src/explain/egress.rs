@@ -34,7 +34,7 @@ pub(super) fn walk(
         return Ok(delivery::explain(&entry, "on this node, through", steps));
     }
     if let Some(vip) = service::at(inspector, query)? {
-        let is_served = service::walk(inspector, query, &vip, steps)?;
+        let is_served = service::walk(shared, inspector, query, &vip, steps)?;
         if is_served && interface.is_encrypted {
             let detail = "done by the kernel (xfrm) if the task is on another node";
             steps.pass("encryption", detail);

@@ -6,6 +6,7 @@ mod egress;
 mod host;
 mod ingress;
 mod ipsec;
+mod listener;
 mod outside;
 mod policy;
 mod port;
@@ -82,7 +83,8 @@ fn walk(
         (None, Some(_)) => ingress::walk(shared, &inspector, &query, &mut steps),
         (None, None) => return Err(query.not_on_this_node(shared)),
     };
-    let arrives = walked.map_err(|error| ApiError::internal(&error))?;
+    let arrives = walked.map_err(|error| ApiError::internal(&error))?
+        && listener::walk(shared, &[query.target()], port, &mut steps);
     let explanation = Explanation {
         source: query.source.to_string(),
         destination: query.destination.to_string(),

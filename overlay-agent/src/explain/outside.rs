@@ -126,7 +126,7 @@ fn through_host(
         && let Some(found) = published::find(inspector, port)?
     {
         // For `from`, a container has the address of its node.
-        return published::serve(inspector, client, port, found, steps);
+        return published::serve(shared, inspector, client, port, found, steps);
     }
     let device = (!route.is_local).then_some(route.link.name.as_str());
     Ok(match doctor::dropping_rule(pools, transit, port, device) {

@@ -12,6 +12,8 @@ use overlay_model::{DirectPath, Place, PortEntry, PortKey, Protocol};
 use super::{
     host,
     host::HostRoute,
+    listener,
+    port::Port,
     query::{networks_containing, no_common_family},
     service,
     steps::Steps,
@@ -83,7 +85,7 @@ fn walk(
         steps.stop("port", detail);
         return Ok(None);
     };
-    if !serve(inspector, client, port, published, steps)? {
+    if !serve(shared, inspector, client, port, published, steps)? {
         return Ok(None);
     }
     let (_, entry) = published;
@@ -125,6 +127,7 @@ pub(super) fn find(
 
 /// Whether a task accepts a client's packet for a published port.
 pub(super) fn serve(
+    shared: &Shared,
     inspector: &KernelInspector,
     client: IpAddr,
     port: PortKey,
@@ -146,12 +149,16 @@ pub(super) fn serve(
         return Ok(steps.stop("task", service::NO_TASK));
     }
     let target = target(port, key, &entry);
-    let choice = service::choice(inspector, ring, entry.is_by_client)?;
+    let (choice, tasks) = service::choice(inspector, ring, entry.is_by_client)?;
     steps.pass(
         "task",
         format!("forwarded to port {target} of a task, {choice}"),
     );
-    Ok(true)
+    let port = Port {
+        protocol: port.protocol,
+        number: target,
+    };
+    Ok(listener::walk(shared, &tasks, Some(port), steps))
 }
 
 fn is_allowed(

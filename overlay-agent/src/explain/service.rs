@@ -6,9 +6,10 @@ use overlay_datapath::{
     bpf::KernelInspector,
     control::{Inspect as _, Key, OperationError, Row},
 };
-use overlay_model::{BackendId, RingSpan, SLOTS, VipEntry};
+use overlay_model::{BackendId, Place, RingSpan, SLOTS, VipEntry};
 
-use super::{query::Query, steps::Steps};
+use super::{listener, query::Query, steps::Steps};
+use crate::shared::Shared;
 
 pub(super) const NO_TASK: &str =
     "no task is accepting connections (no-backend); run `overlay service ps` for details";
@@ -27,6 +28,7 @@ pub(super) fn at(
 
 /// Whether a task accepts the packet.
 pub(super) fn walk(
+    shared: &Shared,
     inspector: &KernelInspector,
     query: &Query,
     vip: &VipEntry,
@@ -39,20 +41,20 @@ pub(super) fn walk(
             format!("{address} is a service's virtual IP, but {NO_TASK}"),
         ));
     }
-    let choice = choice(inspector, vip.ring, vip.is_by_client)?;
+    let (choice, tasks) = choice(inspector, vip.ring, vip.is_by_client)?;
     steps.pass(
         "service",
         format!("{address} is a service's virtual IP, {choice}"),
     );
-    Ok(true)
+    Ok(listener::walk(shared, &tasks, query.port, steps))
 }
 
-/// Says which tasks of a ring get new flows, and how one is chosen.
+/// Says which tasks of a ring get new flows, and how one is chosen. Also returns them.
 pub(super) fn choice(
     inspector: &KernelInspector,
     ring: RingSpan,
     is_by_client: bool,
-) -> Result<String, OperationError> {
+) -> Result<(String, Vec<Place>), OperationError> {
     let mut tasks = Vec::new();
     for number in numbers(inspector, ring)? {
         if let Some(Row::Backend(_, entry)) = inspector.get(&Key::Backend(BackendId(number)))? {
@@ -69,7 +71,8 @@ pub(super) fn choice(
     } else {
         ""
     };
-    Ok(format!("load balanced to {addresses}{place}{how}"))
+    let places = tasks.iter().map(|task| task.place).collect();
+    Ok((format!("load balanced to {addresses}{place}{how}"), places))
 }
 
 /// The numbers of the backends in a ring.

@@ -21,7 +21,7 @@ pub(crate) mod neighbour_limit;
 mod nft;
 mod pair;
 mod pools;
-mod port_users;
+pub(crate) mod port_users;
 mod probes;
 pub(crate) mod procfs;
 mod reserve;

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt, fs,
+    net::{IpAddr, SocketAddr},
     ops::RangeInclusive,
     path::{Path, PathBuf},
 };
@@ -69,11 +70,11 @@ pub(super) struct PortUsers(BTreeMap<u16, Vec<u64>>);
 impl PortUsers {
     pub(super) fn read(protocol: Protocol) -> Self {
         let mut users: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
-        for file in files(protocol) {
-            let table = fs::read_to_string(format!("/proc/thread-self/net/{file}"));
-            for (port, inode) in table.unwrap_or_default().lines().skip(1).filter_map(socket) {
-                users.entry(port).or_default().push(inode);
-            }
+        for socket in sockets(protocol) {
+            users
+                .entry(socket.address.port())
+                .or_default()
+                .push(socket.inode);
         }
         Self(users)
     }
@@ -128,16 +129,55 @@ fn files(protocol: Protocol) -> &'static [&'static str] {
     }
 }
 
-/// Port and inode of a socket. A line reads
-/// `sl local_address rem_address st queues timer retransmits uid timeout inode …`.
-fn socket(line: &str) -> Option<(u16, u64)> {
+/// A line of the kernel's tables.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct BoundSocket {
+    pub(crate) address: SocketAddr,
+    pub(crate) inode: u64,
+    has_peer: bool,
+}
+
+fn sockets(protocol: Protocol) -> impl Iterator<Item = BoundSocket> {
+    files(protocol).iter().flat_map(|file| {
+        let table = fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default();
+        table.lines().filter_map(socket).collect::<Vec<_>>()
+    })
+}
+
+/// The sockets that wait for clients, in the calling thread's namespace.
+pub(crate) fn listeners(protocol: Protocol) -> Vec<BoundSocket> {
+    sockets(protocol).filter(|it| !it.has_peer).collect()
+}
+
+/// A line reads `sl local_address rem_address st queues timer retransmits uid timeout inode …`.
+fn socket(line: &str) -> Option<BoundSocket> {
     let fields: Vec<&str> = line.split_whitespace().collect();
-    let (_, local_port) = fields.get(1)?.rsplit_once(':')?;
-    let port = u16::from_str_radix(local_port, 16).ok()?;
     if *fields.get(3)? == TIME_WAIT {
         return None;
     }
-    Some((port, fields.get(9)?.parse().ok()?))
+    Some(BoundSocket {
+        address: address(fields[1])?,
+        inode: fields.get(9)?.parse().ok()?,
+        has_peer: address(fields[2])?.port() != 0,
+    })
+}
+
+/// The kernel prints an IP address as words of 32 bits in the host's byte order.
+fn address(text: &str) -> Option<SocketAddr> {
+    let (words, port) = text.split_once(':')?;
+    let mut bytes = [0; 16];
+    for (word, at) in bytes.chunks_exact_mut(4).zip((0..words.len()).step_by(8)) {
+        word.copy_from_slice(
+            &u32::from_str_radix(words.get(at..at + 8)?, 16)
+                .ok()?
+                .to_ne_bytes(),
+        );
+    }
+    let ip = match words.len() {
+        8 => IpAddr::from(*bytes.first_chunk::<4>()?),
+        _ => IpAddr::from(bytes).to_canonical(),
+    };
+    Some((ip, u16::from_str_radix(port, 16).ok()?).into())
 }
 
 /// What a descriptor of a socket links to.
@@ -155,18 +195,24 @@ fn descriptors(process: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 fn process_with(inodes: &[u64]) -> Option<(u32, String)> {
-    let targets: Vec<PathBuf> = inodes.iter().copied().map(link_of).collect();
-    for process in fs::read_dir("/proc").ok()?.flatten() {
-        let name = process.file_name();
-        let Some(pid) = name.to_str().and_then(|name| name.parse::<u32>().ok()) else {
-            continue;
-        };
-        if descriptors(&process.path()).any(|link| targets.contains(&link)) {
-            let command = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
-            return Some((pid, command.trim_end().to_owned()));
-        }
-    }
-    None
+    owners(inodes).next().map(|(_, process)| process)
+}
+
+/// Each of these sockets that a visible process has, with the PID and the name of the first one.
+pub(crate) fn owners(inodes: &[u64]) -> impl Iterator<Item = (u64, (u32, String))> {
+    let mut sought: BTreeMap<PathBuf, u64> = inodes.iter().map(|it| (link_of(*it), *it)).collect();
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let processes =
+        entries.filter_map(|it| Some((it.file_name().to_str()?.parse().ok()?, it.path())));
+    let found = processes.map_while(move |(pid, path): (u32, PathBuf)| {
+        (!sought.is_empty()).then(|| {
+            let name = || fs::read_to_string(path.join("comm")).unwrap_or_default();
+            let own = descriptors(&path).filter_map(|link| sought.remove(&link));
+            own.map(|inode| (inode, (pid, name().trim_end().to_owned())))
+                .collect::<Vec<_>>()
+        })
+    });
+    found.flatten()
 }
 
 #[cfg(test)]
@@ -178,7 +224,19 @@ mod tests {
         let line = "  312: 00000000:12B5 00000000:0000 07 00000000:00000000 00:00000000 00000000     \
                     0        0 23456 2 0000000000000000 0";
 
-        assert_eq!(socket(line), Some((4789, 23_456)));
+        let expected = BoundSocket {
+            address: ([0; 4], 4789).into(),
+            inode: 23_456,
+            has_peer: false,
+        };
+        assert_eq!(socket(line), Some(expected));
+        for (text, expected) in [
+            ("0100007F:0050", "127.0.0.1:80"),
+            ("0000000000000000FFFF00000100007F:0050", "127.0.0.1:80"),
+            ("00000000000000000000000001000000:0050", "[::1]:80"),
+        ] {
+            assert_eq!(address(text), expected.parse().ok());
+        }
         assert_eq!(socket(""), None);
     }
 

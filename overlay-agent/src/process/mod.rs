@@ -139,7 +139,7 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     systemd::ready();
     tasks.spawn_graceful("systemd", systemd::report(agent));
     let outcome = tasks.wait(cancel).await;
-    info!(target: "overlay_agent", "stopped; traffic continues to flow");
+    info!(target: "overlay_agent", "stopped; packets still flow, but names of services do not resolve on this node");
     Ok(outcome?)
 }
 

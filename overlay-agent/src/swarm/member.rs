@@ -92,7 +92,7 @@ impl From<NodeError> for MemberError {
 }
 
 /// Access to a running member and its swarm.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Access {
     /// This node's identity and addresses. Its role may have changed since: see [`Self::manager`].
     pub(crate) local: LocalNode,

@@ -7,6 +7,7 @@ mod addresses;
 mod advice;
 mod backup;
 mod claims;
+mod contact;
 mod controller;
 mod diagnoses;
 mod encryption;

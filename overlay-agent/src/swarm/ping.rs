@@ -16,7 +16,7 @@ use nix::sys::socket::{
     AddressFamily, SockFlag, SockProtocol, SockType, SockaddrStorage, bind, socket,
 };
 use overlay_gossip::{GossipHandle, Stopped};
-use overlay_model::{ClusterView, NodeId, chain};
+use overlay_model::{ClusterView, Member, NodeId, chain};
 use tokio::{
     net::UdpSocket,
     sync::{mpsc, watch},
@@ -65,6 +65,24 @@ pub(super) async fn run(
             return;
         }
     }
+}
+
+/// Whether a node's host answers one of a few pings from this address.
+pub(super) async fn is_answered(own: IpAddr, node: &Member) -> io::Result<bool> {
+    const ATTEMPTS: usize = 4;
+    const WAIT: Duration = Duration::from_millis(500);
+    let (mut pinger, mut packet) = (Pinger::open(own)?, [0; 256]);
+    for _ in 0..ATTEMPTS {
+        pinger.send(node.id, node.data_path).await;
+        let end = Instant::now() + WAIT;
+        while let Ok(received) = timeout_at(end, pinger.socket.recv_from(&mut packet)).await {
+            let (length, from) = received?;
+            if pinger.responder(&packet[..length], from.ip()).is_some() {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// The addresses of the nodes' hosts, by the newest view.

@@ -48,6 +48,7 @@ use tracing::{info, trace};
 use super::{
     Handle, Plane, SwarmEvent,
     claims::claims,
+    contact,
     controller::{Controller, Environment},
     encryption::{self, Encryption},
     groups, health,
@@ -189,9 +190,8 @@ pub(super) async fn start(
     tasks.spawn("relay::receive", incoming);
     let watcher = watcher::forward(views, view, gossip.clone(), events, names);
     tasks.spawn("watcher", watcher);
-    serve_node(tasks, &node, &gossip, &plane, addresses);
     info!(node = %local.node, manager = local.is_manager, "running as a swarm member");
-    Ok(Access {
+    let access = Access {
         local: local.clone(),
         node,
         managers,
@@ -199,7 +199,9 @@ pub(super) async fn start(
         gossip,
         questions: Arc::clone(&paths.questions),
         paths,
-    })
+    };
+    serve_node(tasks, &access, &plane, addresses);
+    Ok(access)
 }
 
 /// Runs the tasks that talk to other agents. Returns the channel for their messages.
@@ -268,11 +270,13 @@ fn share_groups(
 /// Runs the tasks that serve the managers.
 fn serve_node(
     tasks: &mut Supervisor,
-    node: &Node,
-    gossip: &GossipHandle,
+    access: &Access,
     plane: &Plane,
     addresses: occupancy::Questions,
 ) {
+    let Access { node, gossip, .. } = access;
+    let problems = Arc::clone(&plane.shared.problems);
+    tasks.spawn("contact", contact::watch(access.clone(), problems));
     let observed_addresses = forward_observed_addresses(gossip.clone(), node.clone());
     tasks.spawn("observed_addresses", observed_addresses);
     let backup = backup::keep(

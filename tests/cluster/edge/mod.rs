@@ -21,7 +21,7 @@ use socket2::{Domain, Socket, Type};
 /// How long a dropped packet is waited for. One thread has both ends of a connection, so only the kernel must run.
 const QUIET: Duration = Duration::from_millis(700);
 
-/// Replaces it in the quick run, which a busy machine must not fail. A lost SYN is sent again meanwhile.
+/// Replaces it in the quick run, which a busy machine must not fail.
 const PATIENT: Duration = Duration::from_secs(3);
 
 /// The addresses and the program of one family.
@@ -349,7 +349,9 @@ impl Way<'_> {
     fn connect(self) -> io::Result<Connection> {
         let [client, server] = self.sockets(Type::STREAM);
         server.listen(1)?;
-        client.connect_timeout(&self.to.into(), self.patience)?;
+        self.client
+            .0
+            .without_lost_syn(|| client.connect_timeout(&self.to.into(), self.patience))?;
         let connection = Connection::of(client.into(), TcpListener::from(server).accept()?)?;
         exchange(&connection).map(|()| connection)
     }

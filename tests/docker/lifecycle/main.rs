@@ -17,6 +17,7 @@ mod rules;
 mod secrets;
 mod settings;
 mod tasks;
+mod troubles;
 mod worker;
 
 use std::{

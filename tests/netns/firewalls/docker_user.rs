@@ -174,7 +174,7 @@ fn open(
     patience: Duration,
 ) -> Result<Connection> {
     let listener = server.listen(("::", port))?;
-    let client = from.connect(to, patience)?;
+    let client = from.without_lost_syn(|| from.connect(to, patience))?;
     client.set_read_timeout(Some(TIMEOUT))?;
     Ok(Connection::of(client, listener.accept()?)?)
 }

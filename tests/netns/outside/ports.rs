@@ -122,18 +122,23 @@ fn doctor_says_when_no_source_port_is_left() {
     let (one, two) = (scene.guest("one"), scene.guest("two"));
     let [address, _] = both(&scene.outside);
     let listener = listen(&scene.outside.namespace, address);
-    let doctor = || scene.host.overlay(&["doctor"]).expect("a diagnosis");
+    let is_named = || {
+        scene
+            .host
+            .doctor_fails_with("no source port was free")
+            .expect("a report")
+    };
     // The kernel replaces a port below 512 by another such one.
     let take = |port| open(one.namespace(), port, &listener).client;
     let _taken: Vec<TcpStream> = (1..512).map(take).collect();
-    assert!(!doctor().contains("no source port"));
+    assert!(!is_named());
 
     let refused = two
         .namespace()
         .connect_from(100, listener.local_addr().unwrap(), TIMEOUT);
 
     assert!(refused.is_err());
-    assert!(doctor().contains("no source port was free"), "{}", doctor());
+    assert!(is_named());
     let stats = scene.host.overlay_json(&["stats"]).expect("counters");
     assert!(stats["conntrack_drops"].as_u64() > Some(0), "{stats}");
 }

@@ -99,13 +99,7 @@ pub(super) fn run(side: &Side, case: &Case) -> Result<Outcome> {
 
 /// The TCP segments that have arrived before an earlier one.
 fn early_segments(ends: [&Namespace; 2]) -> Result<u64> {
-    let of = |end: &Namespace| {
-        let listed = end.run(|| fs::read_to_string("/proc/thread-self/net/netstat"))??;
-        let mut lines = listed.lines().map(str::split_whitespace);
-        let (names, values) = lines.next().zip(lines.next()).context("no counters")?;
-        let found = names.zip(values).find(|(name, _)| *name == "TCPOFOQueue");
-        Ok(found.context("no counter")?.1.parse::<u64>()?)
-    };
+    let of = |end: &Namespace| Ok(end.tcp_counter("TCPOFOQueue")?);
     ends.into_iter().map(of).sum()
 }
 

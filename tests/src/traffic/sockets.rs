@@ -24,6 +24,34 @@ pub fn any(family_of: IpAddr, port: u16) -> SocketAddr {
 }
 
 impl Namespace {
+    /// A counter of `TcpExt` in `/proc/net/netstat`.
+    pub fn tcp_counter(&self, name: &str) -> io::Result<u64> {
+        let read = || std::fs::read_to_string("/proc/thread-self/net/netstat");
+        let table = self.run(read).map_err(io::Error::other)??;
+        let (names, values) = table.split_once('\n').unwrap_or_default();
+        let found = names
+            .split(' ')
+            .zip(values.split_whitespace())
+            .find(|it| it.0 == name);
+        found
+            .and_then(|it| it.1.parse().ok())
+            .ok_or_else(|| io::Error::other(format!("no counter {name}")))
+    }
+
+    /// Fails if this namespace repeats a SYN during `connect`. So that may wait long without hiding a loss.
+    pub fn without_lost_syn<T, E: From<io::Error>>(
+        &self,
+        connect: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let repeated = || self.tcp_counter("TCPSynRetrans");
+        let before = repeated()?;
+        let connected = connect()?;
+        if repeated()? != before {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "a SYN was lost").into());
+        }
+        Ok(connected)
+    }
+
     /// A UDP socket whose reads end after `timeout`.
     pub fn udp(&self, at: impl ToSocketAddrs + Send, timeout: Duration) -> io::Result<UdpSocket> {
         let socket = self.open(|| UdpSocket::bind(at))?;

@@ -87,7 +87,7 @@ impl Launcher {
 
     fn restart(self) -> &'static str {
         match self {
-            Self::Systemd => "run `systemctl restart overlay-agent`",
+            Self::Systemd => "run `overlay-agent --check && systemctl restart overlay-agent`",
             Self::Other => "restart the agent",
         }
     }

@@ -1,10 +1,11 @@
 //! Runs a parsed command line and prints its result.
 
-use std::{io::IsTerminal as _, process::ExitCode};
+use std::{io, process::ExitCode};
 
 use anyhow::Context as _;
 use futures_util::FutureExt as _;
 use overlay_api::Client;
+use rustix::termios::tcgetwinsize;
 use tokio::runtime;
 
 use super::{
@@ -22,11 +23,9 @@ pub(super) fn execute(arguments: Arguments) -> anyhow::Result<ExitCode> {
         .build()
         .context("could not start the async runtime")?;
     let client = Client::new(&absolute(&arguments.run_dir, "--run-dir")?).waiting_for_start();
-    let stdout = if std::io::stdout().is_terminal() {
-        Stdout::Terminal
-    } else {
-        Stdout::Pipe
-    };
+    let stdout = tcgetwinsize(io::stdout()).map_or(Stdout::Pipe, |size| Stdout::Terminal {
+        columns: size.ws_col.into(),
+    });
     let answer = answer(&client, arguments.verb, arguments.format.as_deref(), stdout);
     let answer = runtime.block_on(answer.boxed_local())?;
     print(&answer.text)?;

@@ -8,6 +8,8 @@ use std::{
 use overlay_api::ClientError;
 use overlay_model::chain;
 
+use crate::plain::plain_lines;
+
 /// The exit status for a usage error.
 const USAGE: u8 = 2;
 
@@ -34,7 +36,7 @@ pub(super) fn exit_code(result: anyhow::Result<ExitCode>) -> ExitCode {
 
 /// Prints a line to standard error, ignoring write errors.
 pub(super) fn warn(text: &str) {
-    let written = writeln!(io::stderr().lock(), "overlay: {text}");
+    let written = writeln!(io::stderr().lock(), "overlay: {}", plain_lines(text));
     drop(written);
 }
 

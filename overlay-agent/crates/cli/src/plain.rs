@@ -1,10 +1,42 @@
-//! Sanitises and truncates user-supplied text for the terminal and for diagrams.
+//! Sanitises, wraps and truncates user-supplied text for the terminal and for diagrams.
 
 use ratatui::text::Span;
 
 /// The text without characters that control a terminal, break a line, or change the direction of what follows.
 pub(super) fn plain(text: &str) -> String {
     text.chars().map(shown).collect()
+}
+
+/// The same for a text whose line ends and tabs are ours.
+pub(super) fn plain_lines(text: &str) -> String {
+    text.chars()
+        .map(|it| {
+            if matches!(it, '\n' | '\t') {
+                it
+            } else {
+                shown(it)
+            }
+        })
+        .collect()
+}
+
+/// Breaks a line at spaces, but not within a `command`. What cannot be broken gets a line of its own, however wide.
+pub(super) fn fill(text: &str, max_width: usize) -> Vec<String> {
+    let mut is_command = false;
+    let words = text.split_inclusive(|character| {
+        is_command ^= character == '`';
+        character == ' ' && !is_command
+    });
+    let (mut lines, mut line) = (Vec::new(), String::new());
+    for word in words {
+        if !line.trim().is_empty() && width(&line) + width(word.trim_end()) > max_width {
+            lines.push(line.trim_end().to_owned());
+            line.clear();
+        }
+        line.push_str(word);
+    }
+    lines.push(line.trim_end().to_owned());
+    lines
 }
 
 fn shown(character: char) -> char {

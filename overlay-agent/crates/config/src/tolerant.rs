@@ -15,6 +15,9 @@ use super::{
 /// Maximum number of errors reported.
 pub(super) const MOST: usize = 100;
 
+/// Bytes after which a file is not read once more to find further errors.
+const MOST_READ: usize = 4 << 20;
+
 /// An unknown key, or a value of the wrong type.
 #[derive(Debug, Eq, PartialEq)]
 pub(super) struct Fault {
@@ -36,7 +39,7 @@ pub(super) struct Readable {
 /// Reads a file. If it is not YAML, there is only this error.
 pub(super) fn read(text: &str) -> Readable {
     let mut readable = Readable::default();
-    while readable.faults.len() < MOST {
+    while readable.faults.len() < MOST && readable.faults.len() * text.len() < MOST_READ {
         let notes = Notes {
             left_out: &readable.left_out,
             failed: RefCell::default(),

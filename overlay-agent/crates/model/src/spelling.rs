@@ -1,4 +1,4 @@
-//! What a misspelt key or peer of a rule was meant to be.
+//! What a misspelt option, or key or peer of a rule, was meant to be.
 
 use std::collections::BTreeMap;
 
@@ -55,6 +55,22 @@ pub fn likely_key(key: &str) -> Option<Direction> {
             .any(|it| is_near(&key, &letters(it)))
     };
     Direction::BOTH.into_iter().find(is_like)
+}
+
+/// The option that a name looks like. Only what follows the last dot counts.
+pub fn likely_option<'a>(
+    name: &str,
+    options: impl IntoIterator<Item = &'a str>,
+) -> Option<&'a str> {
+    let last = |text: &str| text.rsplit('.').next().unwrap_or(text).to_ascii_lowercase();
+    let name = last(name);
+    options.into_iter().find(|option| {
+        let word = last(option);
+        is_near(&name, &word)
+            || word
+                .strip_suffix("ed")
+                .is_some_and(|stem| name.starts_with(stem))
+    })
 }
 
 /// The word or the service that a name was meant to be, if it names nothing.

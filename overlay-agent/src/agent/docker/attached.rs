@@ -111,10 +111,13 @@ pub(crate) async fn attach_again(
                 wanted.endpoint.clone_from(&made.id);
             }
             Err(error) => {
-                problems.push(Problem::failed(
-                    &format!("could not attach it to network {network} again"),
-                    error,
-                ));
+                problems.push(
+                    Problem::failed(
+                        &format!("could not attach it to network {network} again"),
+                        error,
+                    )
+                    .outage(),
+                );
             }
         }
     }

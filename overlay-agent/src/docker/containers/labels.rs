@@ -70,10 +70,8 @@ pub(super) async fn apply(
     if let Some(ports) = asked.ports
         && let Err(error) = publish(driver, container, ports, endpoints).await
     {
-        problems.push(Problem::failed(
-            &format!("could not apply the label {PUBLISH}"),
-            error,
-        ));
+        problems
+            .push(Problem::failed(&format!("could not apply the label {PUBLISH}"), error).outage());
     }
     problems.extend(asked.problems);
     problems

@@ -398,10 +398,8 @@ impl<'a> Containers<'a> {
                 aliases: endpoint.aliases.clone(),
             };
             if let Err(error) = interfaces::ensure(driver, engine, &container, endpoint).await {
-                problems.push(Problem::failed(
-                    "could not connect it to its network",
-                    error,
-                ));
+                problems
+                    .push(Problem::failed("could not connect it to its network", error).outage());
             } else {
                 let amended = driver.agent.amend(endpoint.id.clone(), names).await;
                 problems.extend(problem_unless_gone("could not give it its names", amended));
@@ -429,7 +427,7 @@ impl<'a> Containers<'a> {
                     .iter()
                     .any(|it| driver.network(&it.network).is_ok_and(|it| !it.internal))
             {
-                problems.push(Problem::failed("could not publish its ports", error));
+                problems.push(Problem::failed("could not publish its ports", error).outage());
             }
             let endpoints = self.attachments(&container);
             problems.extend(labels::apply(driver, engine, &container, is_due, &endpoints).await);
@@ -656,7 +654,7 @@ fn problem_unless_gone(what: &str, outcome: Result<(), ApiError>) -> Option<Prob
     let error = outcome
         .err()
         .filter(|error| error.kind != ErrorKind::NotFound)?;
-    Some(Problem::failed(what, error))
+    Some(Problem::failed(what, error).outage())
 }
 
 /// The service of which a container with these labels is a task.

@@ -101,7 +101,11 @@ async fn configure_one(driver: Arc<DockerDriver>, one: Move) {
                 "could not configure the interface of endpoint {}",
                 id.get(..SHORT_ID).unwrap_or(id)
             );
-            problems.report(Kind::Container, id, [Problem::failed(&what, error)]);
+            problems.report(
+                Kind::Container,
+                id,
+                [Problem::failed(&what, error).outage()],
+            );
         }
         let is_soon = began.elapsed() < expected;
         let interval = if is_soon { INTERVALS.0 } else { INTERVALS.1 };

@@ -182,10 +182,9 @@ impl<'a> Networks<'a> {
             Ok(is_origin) => is_origin,
             // It is no conflict, and its containers may wait.
             Err(error) if error.kind == ErrorKind::Unavailable => {
-                return self.retry(Problem::failed(
-                    &format!("could not create network {name}"),
-                    error,
-                ));
+                return self.retry(
+                    Problem::failed(&format!("could not create network {name}"), error).outage(),
+                );
             }
             Err(error) => return self.set_conflict(id, &name, Some(driver_error(error).0)),
         };
@@ -264,7 +263,9 @@ impl<'a> Networks<'a> {
     fn set_conflict(&self, id: &str, name: &str, reason: Option<String>) {
         let remedy =
             format!("correct that; until then, containers cannot join Docker's network {name}");
-        let problem = reason.as_ref().map(|reason| Problem::new(reason, remedy));
+        let problem = reason
+            .as_ref()
+            .map(|reason| Problem::new(reason, remedy).outage());
         self.driver
             .agent
             .problems

@@ -191,7 +191,7 @@ impl<'a> SwarmNetworks<'a> {
                         error.error
                     ),
                     "wait for its containers to stop, or stop them",
-                ));
+                ).outage());
                 return false;
             }
         }
@@ -282,5 +282,5 @@ fn subnet_taken(ours: &EngineNetwork, rival: &EngineNetwork) -> Problem {
         format!(
             "run `overlay-agent enable-plugin` on every manager, then remove {rival} and create it again"
         ),
-    )
+    ).outage()
 }

@@ -52,6 +52,8 @@ pub(crate) struct KnownNode {
     /// The desired role.
     pub(crate) role: Role,
     pub(crate) state: NodeState,
+    /// Docker counts it as ready. Only known on Docker's managers.
+    pub(crate) is_ready_in_docker: bool,
     /// It left the swarm by itself, and the managers still list it.
     pub(crate) has_left: bool,
     /// The address of its manager port.

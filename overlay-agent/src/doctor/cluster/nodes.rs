@@ -4,7 +4,7 @@ use overlay_api::types::{Check, ServiceStatus};
 use overlay_model::{Role, count};
 
 use super::{KnownNode, KnownService, Report, duration, list};
-use crate::doctor::{ok, warn};
+use crate::doctor::{fail, ok, warn};
 
 pub(super) fn nodes(report: &Report) -> Check {
     const NAME: &str = "nodes";
@@ -19,6 +19,16 @@ pub(super) fn nodes(report: &Report) -> Check {
             Some(_) | None => node.name.clone(),
         });
         let detail = format!("{} of {total} unreachable: {}", away.len(), list(details));
+        if let Some(node) = away.iter().find(|node| node.is_ready_in_docker) {
+            let (name, port) = (&node.name, node.gossip.port());
+            return fail(
+                NAME,
+                format!("{detail}; Docker counts {name} as ready, and gives it tasks"),
+                format!(
+                    "run `systemctl start overlay-agent` on {name}; if it runs, open port {port} between the nodes for UDP and TCP"
+                ),
+            );
+        }
         let remedy = if total > 2 && away.len() == total - 1 {
             format!(
                 "no other node is reachable; check this host's own network connection first, and port {} for UDP and TCP",
@@ -58,7 +68,7 @@ pub(super) fn gossip(report: &Report) -> Vec<Check> {
     let hidden = report.members().filter(|node| node.is_gossip_unreachable());
     let check = |node: &KnownNode| {
         let (name, control, gossip) = (&node.name, node.control, node.gossip);
-        warn(
+        fail(
             "gossip",
             format!(
                 "{name} is reachable at {control} but not at its gossip address {gossip}, so its endpoints are hidden"

@@ -15,7 +15,7 @@ use overlay_model::{ClusterService, Role, TaskState, chain};
 use super::{AgentReport, KnownNode, KnownService, ManagerReport, PortState, Report};
 use crate::{
     agent::Agent,
-    doctor,
+    doctor::{self, docker_swarm::ready_nodes},
     status::{self, managers::observed_nodes},
     swarm::{
         Access, Lifecycle,
@@ -44,9 +44,11 @@ pub(in crate::doctor) async fn survey(agent: &Agent, access: &Access) -> Report 
             greet(client, access, &mut nodes).await;
         }
     };
-    let ((), observed) = tokio::join!(greeting, observed_nodes(access));
+    let ((), observed, ready) =
+        tokio::join!(greeting, observed_nodes(access), ready_nodes(agent, access));
     let mut observed: BTreeMap<_, _> = observed.into_iter().map(|it| (it.id, it)).collect();
     for node in &mut nodes {
+        node.is_ready_in_docker = ready.contains(&node.id);
         let Some(observed) = observed.remove(&node.id) else {
             continue;
         };
@@ -122,6 +124,7 @@ fn nodes(access: &Access) -> Vec<KnownNode> {
                 name: member.hostname,
                 role: member.role,
                 state: status::nodes::state(access, member.id),
+                is_ready_in_docker: false,
                 has_left: !is_present,
                 control: member.control,
                 gossip: member.gossip,

@@ -23,6 +23,7 @@ fn healthy() -> Report {
             Role::Manager
         },
         state: NodeState::Ready,
+        is_ready_in_docker: false,
         has_left: false,
         control: ([192, 0, 2, number], 2377).into(),
         gossip: ([192, 0, 2, number], 7946).into(),

@@ -109,6 +109,11 @@ fn admit_ipv6<B: Bytes>(frame: &Frame<B>, interface: &Interface) -> Result<Admit
         if kind == NeighbourAdvertisement::TYPE && !is_checked(interface) {
             return Ok(Admitted::Announcement);
         }
+        if kind == ROUTER_SOLICITATION
+            || kind == NeighbourAdvertisement::TYPE && advertises_itself(frame, interface)
+        {
+            return Err(Reason::Housekeeping);
+        }
         if is_neighbour_discovery(kind) {
             return Err(Reason::NeighbourIgnored);
         }
@@ -120,6 +125,16 @@ fn admit_ipv6<B: Bytes>(frame: &Frame<B>, interface: &Interface) -> Result<Admit
         return Err(Reason::SpoofedAddress);
     }
     Ok(Admitted::Packet(packet))
+}
+
+/// The `ICMPv6` type.
+const ROUTER_SOLICITATION: u8 = 133;
+
+#[inline(always)]
+fn advertises_itself<B: Bytes>(frame: &Frame<B>, interface: &Interface) -> bool {
+    // Without its option, an advertisement has the layout of a solicitation.
+    let message = frame.header::<NeighbourSolicitation>(ETHERNET + size_of::<Ipv6>());
+    message.is_ok_and(|it| Address::from_v6(it.target) == interface.ipv6)
 }
 
 #[inline(always)]
@@ -136,7 +151,7 @@ fn solicitation<B: Bytes>(
     }
     // The data plane does not manage link-local addresses, so duplicate-address detection must find them free.
     if target == interface.ipv6 || (has_no_source && is_link_local(&target)) {
-        return Err(Reason::OwnAddressCheck);
+        return Err(Reason::Housekeeping);
     }
     Ok(Admitted::NeighbourSolicitation { target })
 }
@@ -163,7 +178,7 @@ fn admit_arp<B: Bytes>(frame: &Frame<B>, interface: &Interface) -> Result<Admitt
     }
     let target = Address::from_v4(arp.target);
     if target == interface.ipv4 {
-        return Err(Reason::OwnAddressCheck);
+        return Err(Reason::Housekeeping);
     }
     Ok(Admitted::ArpRequest { target })
 }

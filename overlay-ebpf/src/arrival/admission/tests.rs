@@ -161,16 +161,16 @@ fn requests_for_others_are_answered_and_own_address_checks_are_not() {
     for probe in [[0; 4], [10, 0, 0, 1]] {
         assert_eq!(
             admit_bytes(&arp(MAC, probe, [10, 0, 0, 1], 1)),
-            Err(Reason::OwnAddressCheck)
+            Err(Reason::Housekeeping)
         );
     }
     assert_eq!(
         admit_bytes(&solicitation_of([0; 16], V6)),
-        Err(Reason::OwnAddressCheck)
+        Err(Reason::Housekeeping)
     );
     assert_eq!(
         admit_bytes(&solicitation_of([0; 16], LINK_LOCAL)),
-        Err(Reason::OwnAddressCheck)
+        Err(Reason::Housekeeping)
     );
 }
 
@@ -215,7 +215,9 @@ fn noise_of_the_link_stays_in_the_container() {
         admit_bytes(&arp(MAC, [10, 0, 0, 1], [10, 0, 0, 2], 2)),
         Err(Reason::ArpIgnored)
     );
-    for kind in [133, 134, 136, 137] {
+    let solicitation = ipv6_packet(LINK_LOCAL, SOLICITED_NODE, 58, &[133, 0, 0, 0]);
+    assert_eq!(admit_bytes(&solicitation), Err(Reason::Housekeeping));
+    for kind in [134, 136, 137] {
         let message = ipv6_packet(LINK_LOCAL, SOLICITED_NODE, 58, &[kind, 0, 0, 0]);
         assert_eq!(
             admit_bytes(&message),

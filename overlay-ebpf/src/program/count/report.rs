@@ -4,6 +4,7 @@ use overlay_common::{
     address::Address,
     event::{Event, Hook},
     reason::Reason,
+    walk::Walk,
 };
 use overlay_ebpf::{
     arrival::{
@@ -27,6 +28,9 @@ use crate::{
 /// keep what only a report needs.
 #[inline(never)]
 pub(crate) fn drop(frame: &TcFrame, reason: Reason, hook: Hook, length: u32) {
+    if reason == Reason::Housekeeping {
+        return counter::count_walk(Walk::Consumed, length);
+    }
     count(
         reason,
         hook,

@@ -56,7 +56,7 @@ impl Fanout {
 #[inline(always)]
 pub(in crate::program) fn of_packet(frame: &TcFrame, packet: &Packet) -> Result<Address, Reason> {
     if switch::is_membership(frame, packet) {
-        return Err(Reason::Multicast);
+        return Err(Reason::Housekeeping);
     }
     Ok(switch::group_of(&packet.destination))
 }

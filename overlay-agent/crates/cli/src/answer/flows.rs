@@ -32,7 +32,7 @@ pub(super) async fn flows(
     let text = if is_suggesting {
         log.warnings.extend(suggestion::warnings(&log));
         let text = match stdout {
-            Stdout::Terminal => output::stack_files,
+            Stdout::Terminal { .. } => output::stack_files,
             Stdout::Pipe => output::suggestions,
         };
         output::list(&suggestion::suggest(&log), format, text)?

@@ -66,8 +66,17 @@ struct List {
 /// Where standard output goes. Scripts read pipes, so those keep their keys and columns; only a terminal gets clearer forms.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Stdout {
-    Terminal,
+    Terminal { columns: usize },
     Pipe,
+}
+
+impl Stdout {
+    fn columns(self) -> usize {
+        match self {
+            Self::Terminal { columns: 0 } | Self::Pipe => usize::MAX,
+            Self::Terminal { columns } => columns,
+        }
+    }
 }
 
 /// Runs a subcommand; `format` is the value of `--format`.
@@ -77,7 +86,7 @@ pub(super) async fn answer(
     format: Option<&str>,
     stdout: Stdout,
 ) -> anyhow::Result<Answer> {
-    let is_short = |all: bool| stdout == Stdout::Terminal && !all;
+    let is_short = |all: bool| stdout != Stdout::Pipe && !all;
     // `graph` has its own formats.
     let (drawing, format) = if matches!(verb, Verb::Graph { .. }) {
         (format, None)
@@ -119,7 +128,7 @@ pub(super) async fn answer(
             } else {
                 output::checks
             };
-            doctor(client, all_nodes, &format, text).await?
+            doctor(client, all_nodes, &format, |it| text(it, stdout.columns())).await?
         }
         Verb::Stats { all } => {
             let stats = client.send(GetStats {}).await?;
@@ -221,7 +230,7 @@ fn filtered<R: output::Row + Filtered>(
     stdout: Stdout,
 ) -> Result<String, OutputError> {
     rows.retain(|row| filter::keeps(filter, row));
-    if stdout == Stdout::Terminal && matches!(format, Format::Table) && !list.quiet {
+    if stdout != Stdout::Pipe && matches!(format, Format::Table) && !list.quiet {
         return Ok(output::for_terminal(&rows, list.no_trunc));
     }
     listed(&rows, list, format)
@@ -232,7 +241,7 @@ async fn doctor(
     client: &Client,
     all_nodes: bool,
     format: &Format,
-    text: fn(&[Check]) -> String,
+    text: impl FnOnce(&[Check]) -> String,
 ) -> anyhow::Result<Answer> {
     let checks = match client.send(Diagnose { all_nodes }).await {
         Ok(checks) => checks,

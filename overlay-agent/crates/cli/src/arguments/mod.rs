@@ -72,6 +72,83 @@ fn inspect_format() -> Arg {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
+    /// Diagnose problems with this node and its cluster, and suggest fixes
+    Doctor {
+        /// Show the findings of every node (only on a manager)
+        #[arg(long)]
+        all_nodes: bool,
+        /// Also show the checks that passed (default if the output is not a terminal)
+        #[arg(short, long)]
+        all: bool,
+    },
+    /// Display the status of the cluster and this node
+    Status {
+        /// Also show counters and eBPF maps (default if the output is not a terminal)
+        #[arg(short, long)]
+        all: bool,
+    },
+    /// Display a live view of the cluster, its traffic and dropped packets
+    Top {
+        /// Print a single snapshot and exit (default if the output is not a terminal)
+        #[arg(long)]
+        once: bool,
+    },
+    /// Show whether a packet would be delivered and, if not, why
+    Explain {
+        /// Source name or IP address
+        #[arg(value_name = "SRC")]
+        source: String,
+        /// Destination name or IP address, with an optional port (e.g. "192.0.2.1:53/udp")
+        #[arg(value_name = "DST")]
+        destination: String,
+        /// Network to use if the source and destination share more than one
+        #[arg(long, value_name = "NETWORK")]
+        network: Option<String>,
+    },
+    /// Display a live stream of dropped packets
+    Monitor {
+        /// Filter packets by endpoint, service, network, reason or address (e.g. "network=blue")
+        #[arg(short, long, value_name = "KEY=VALUE")]
+        filter: Vec<Term<Event>>,
+    },
+    /// Display packet, drop and DNS counters
+    Stats {
+        /// Show all counters (default hides those that are zero)
+        #[arg(short, long)]
+        all: bool,
+    },
+    /// List who has connected to whom, on audited networks and wherever rules apply
+    Flows {
+        /// Only show the flows of this network
+        #[arg(long, value_name = "NETWORK", conflicts_with = "suggest")]
+        network: Option<String>,
+        /// Print the labels that allow exactly the connections that have passed
+        #[arg(long)]
+        suggest: bool,
+    },
+    /// Draw a network with its nodes, endpoints and services (--format svg or dot, default svg)
+    Graph {
+        /// Network name or ID
+        #[arg(value_name = "NETWORK")]
+        network: String,
+    },
+    /// Manage networks
+    #[command(subcommand)]
+    Network(NetworkCommand),
+    /// Manage services
+    #[command(subcommand)]
+    Service(ServiceCommand),
+    /// Manage cluster nodes
+    #[command(subcommand)]
+    Node(NodeCommand),
+    /// Manage endpoints
+    #[command(subcommand)]
+    Endpoint(EndpointCommand),
+    /// Repair eBPF maps, programs and devices modified by other software
+    Audit,
+    /// Manage the cluster (not needed with Docker Swarm)
+    #[command(subcommand)]
+    Swarm(SwarmCommand),
     /// Run a command in a new network namespace attached to one or more networks
     Run(RunArguments),
     /// Attach an existing network namespace to a network
@@ -88,83 +165,6 @@ pub(super) enum Verb {
         #[arg(short, long, alias = "now")]
         force: bool,
     },
-    /// Manage endpoints
-    #[command(subcommand)]
-    Endpoint(EndpointCommand),
-    /// Manage networks
-    #[command(subcommand)]
-    Network(NetworkCommand),
-    /// Manage services
-    #[command(subcommand)]
-    Service(ServiceCommand),
-    /// Manage cluster nodes
-    #[command(subcommand)]
-    Node(NodeCommand),
-    /// Manage the cluster
-    #[command(subcommand)]
-    Swarm(SwarmCommand),
-    /// Display the status of the cluster and this node
-    Status {
-        /// Also show counters and eBPF maps (default if the output is not a terminal)
-        #[arg(short, long)]
-        all: bool,
-    },
-    /// Diagnose problems with this node and its cluster, and suggest fixes
-    Doctor {
-        /// Show the findings of every node (only on a manager)
-        #[arg(long)]
-        all_nodes: bool,
-        /// Also show the checks that passed (default if the output is not a terminal)
-        #[arg(short, long)]
-        all: bool,
-    },
-    /// Display packet, drop and DNS counters
-    Stats {
-        /// Show all counters (default hides those that are zero)
-        #[arg(short, long)]
-        all: bool,
-    },
-    /// Display a live view of the cluster, its traffic and dropped packets
-    Top {
-        /// Print a single snapshot and exit (default if the output is not a terminal)
-        #[arg(long)]
-        once: bool,
-    },
-    /// Draw a network with its nodes, endpoints and services (--format svg or dot, default svg)
-    Graph {
-        /// Network name or ID
-        #[arg(value_name = "NETWORK")]
-        network: String,
-    },
-    /// Display a live stream of dropped packets
-    Monitor {
-        /// Filter packets by endpoint, service, network, reason or address (e.g. "network=blue")
-        #[arg(short, long, value_name = "KEY=VALUE")]
-        filter: Vec<Term<Event>>,
-    },
-    /// Show whether a packet would be delivered and, if not, why
-    Explain {
-        /// Source name or IP address
-        #[arg(value_name = "SRC")]
-        source: String,
-        /// Destination name or IP address, with an optional port (e.g. "192.0.2.1:53/udp")
-        #[arg(value_name = "DST")]
-        destination: String,
-        /// Network to use if the source and destination share more than one
-        #[arg(long, value_name = "NETWORK")]
-        network: Option<String>,
-    },
-    /// List who has connected to whom, on audited networks and wherever rules apply
-    Flows {
-        /// Only show the flows of this network
-        #[arg(long, value_name = "NETWORK", conflicts_with = "suggest")]
-        network: Option<String>,
-        /// Print the labels that allow exactly the connections that have passed
-        #[arg(long)]
-        suggest: bool,
-    },
-    /// Repair eBPF maps, programs and devices modified by other software
-    Audit,
     /// Generate a shell completion script
     Completions {
         /// Shell to generate the script for

@@ -2,6 +2,8 @@
 
 use comfy_table::{ContentArrangement, Table, presets::NOTHING};
 
+use crate::plain::plain;
+
 /// Aligns rows under their headers; every line ends with a newline.
 pub(crate) fn table<H, R>(headers: H, rows: R) -> String
 where
@@ -14,7 +16,10 @@ where
         .load_style(NOTHING)
         .set_content_arrangement(ContentArrangement::Disabled)
         .set_header(headers)
-        .add_rows(rows);
+        .add_rows(
+            rows.into_iter()
+                .map(|row| row.into_iter().map(|cell| plain(&cell)).collect::<Vec<_>>()),
+        );
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
     }

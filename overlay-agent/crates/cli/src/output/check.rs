@@ -4,27 +4,30 @@ use std::collections::BTreeSet;
 
 use overlay_api::types::{Check, CheckVerdict};
 
+use crate::plain::{self, fill, plain};
+
 /// A line for each check, its remedy below it, and a summary.
-pub(crate) fn checks(checks: &[Check]) -> String {
-    format!("{}\n{}", lines(checks.iter()), summary(checks))
+pub(crate) fn checks(checks: &[Check], columns: usize) -> String {
+    format!("{}\n{}", lines(checks.iter(), columns), summary(checks))
 }
 
 /// Only failures, warnings and the state of a move, and the summary of all checks.
-pub(crate) fn findings(checks: &[Check]) -> String {
+pub(crate) fn findings(checks: &[Check], columns: usize) -> String {
     let with = |verdict| checks.iter().filter(move |check| check.verdict == verdict);
     let moved = with(CheckVerdict::Ok).filter(|check| check.name == Check::HALF_MOVED);
     let found = lines(
         with(CheckVerdict::Fail)
             .chain(with(CheckVerdict::Warn))
             .chain(moved),
+        columns,
     );
     let gap = if found.is_empty() { "" } else { "\n" };
     format!("{found}{gap}{}", summary(checks))
 }
 
-fn lines<'c>(checks: impl Iterator<Item = &'c Check> + Clone) -> String {
+fn lines<'c>(checks: impl Iterator<Item = &'c Check> + Clone, columns: usize) -> String {
     let title = |check: &Check| match &check.node {
-        Some(node) => format!("{node}: {}", check.name),
+        Some(node) => plain(&format!("{node}: {}", check.name)),
         None => check.name.clone(),
     };
     let width = checks
@@ -35,12 +38,29 @@ fn lines<'c>(checks: impl Iterator<Item = &'c Check> + Clone) -> String {
     let mut lines = Vec::new();
     for check in checks {
         let (mark, name, detail) = (mark(check.verdict), title(check), &check.detail);
-        lines.push(format!("{mark} {name:<width$}  {detail}\n"));
+        lines.push(paragraph(
+            &format!("{mark} {name:<width$}  "),
+            detail,
+            columns,
+        ));
         if let Some(remedy) = &check.remedy {
-            lines.push(format!("  {:<width$}  → {remedy}\n", ""));
+            lines.push(paragraph(&format!("  {:<width$}  → ", ""), remedy, columns));
         }
     }
     lines.concat()
+}
+
+/// The text to the right of `head`. A long command moves left, so that the terminal does not break it.
+fn paragraph(head: &str, text: &str, columns: usize) -> String {
+    const MIN_ROOM: usize = 20;
+    let margin = plain::width(head);
+    let mut lines = fill(&plain(text), columns.saturating_sub(margin).max(MIN_ROOM)).into_iter();
+    let mut paragraph = format!("{head}{}\n", lines.next().unwrap_or_default());
+    for line in lines {
+        let margin = margin.min(columns.saturating_sub(plain::width(&line)));
+        paragraph.extend([&" ".repeat(margin), &line, "\n"]);
+    }
+    paragraph
 }
 
 fn summary(checks: &[Check]) -> String {
@@ -67,5 +87,33 @@ fn mark(verdict: CheckVerdict) -> &'static str {
         CheckVerdict::Ok => "✓",
         CheckVerdict::Warn => "!",
         CheckVerdict::Fail => "✗",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_stay_whole_and_labels_do_not_control_the_terminal() {
+        let check = Check {
+            node: None,
+            name: "docker".to_owned(),
+            verdict: CheckVerdict::Warn,
+            detail: "invalid label \x1b[2J\n✓".to_owned(),
+            remedy: Some(
+                "correct it, then run `docker ps -a` or `docker service update --force web` again"
+                    .to_owned(),
+            ),
+        };
+
+        let expected = "\
+! docker  invalid label ␛[2J␊✓
+          → correct it, then run
+            `docker ps -a` or
+     `docker service update --force web`
+            again
+";
+        assert_eq!(lines([check].iter(), 40), expected);
     }
 }

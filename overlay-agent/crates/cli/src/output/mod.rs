@@ -41,6 +41,7 @@ pub(super) use swarm::{
 pub(super) use time::clock;
 
 use super::format::{Format, Template, TemplateError, table};
+use crate::plain::plain_lines;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OutputError {
@@ -139,7 +140,7 @@ pub(super) fn list<T: Serialize>(
     as_text: impl FnOnce(&[T]) -> String,
 ) -> Result<String, OutputError> {
     match format {
-        Format::Table => Ok(as_text(objects)),
+        Format::Table => Ok(plain_lines(&as_text(objects))),
         Format::Json => json(objects),
         Format::Template(template) => lines(objects, template),
         Format::TableOf(template) => columns(objects, template),
@@ -158,7 +159,7 @@ pub(super) fn document<D: Serialize>(
     as_text: impl FnOnce(&D) -> String,
 ) -> Result<String, OutputError> {
     match format {
-        Format::Table => Ok(as_text(document)),
+        Format::Table => Ok(plain_lines(&as_text(document))),
         Format::Json => json(document),
         Format::Template(template) => lines(std::slice::from_ref(document), template),
         Format::TableOf(template) => columns(std::slice::from_ref(document), template),

@@ -67,7 +67,13 @@ async fn ask(agent: &FakeAgent, line: &str) -> anyhow::Result<Answer> {
 /// What a line prints on a terminal.
 async fn on_terminal(agent: &FakeAgent, line: &str) -> String {
     let verb = verb(&format!("overlay {line}"));
-    let answered = answer(&agent.client(), verb, None, Stdout::Terminal).await;
+    let answered = answer(
+        &agent.client(),
+        verb,
+        None,
+        Stdout::Terminal { columns: 200 },
+    )
+    .await;
     answered.unwrap().text
 }
 

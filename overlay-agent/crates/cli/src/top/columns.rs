@@ -1,7 +1,7 @@
 //! Fits text into the columns of the screen.
 
 use super::board::{Kind, Panel};
-use crate::plain::{cut, width};
+use crate::plain::{cut, fill, width};
 
 /// Between two columns of a list.
 const SPACE: usize = 2;
@@ -14,21 +14,8 @@ const LEAST: usize = 4;
 
 /// Wraps lines at word boundaries.
 pub(super) fn wrapped(text: &str, max_width: usize) -> Vec<String> {
-    let mut lines = Vec::new();
-    for long in text.lines() {
-        let mut line = String::new();
-        for word in long.split_inclusive(' ') {
-            if !line.trim().is_empty() && width(&line) + width(word.trim_end()) > max_width {
-                lines.push(std::mem::take(&mut line));
-            }
-            line.push_str(word);
-        }
-        lines.push(line);
-    }
-    lines
-        .iter()
-        .map(|line| cut(line.trim_end(), max_width))
-        .collect()
+    let lines = text.lines().flat_map(|long| fill(long, max_width));
+    lines.map(|line| cut(&line, max_width)).collect()
 }
 
 /// The widths of a list's columns, the first one included; 0: it is left out.

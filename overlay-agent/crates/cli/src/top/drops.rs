@@ -15,9 +15,6 @@ use crate::{output::clock, plain::plain};
 /// Width of a hint: 80 columns minus its indentation.
 const HINT: usize = 78;
 
-/// Every container causes this drop when it starts.
-const HARMLESS: &str = "own-address-check";
-
 /// Reasons for which packets were dropped since the first sample, the busiest first.
 pub(super) fn panel(history: &History) -> Panel {
     let rates = history.rates(|sample| {
@@ -27,14 +24,11 @@ pub(super) fn panel(history: &History) -> Panel {
     });
     let stats = history.latest.stats.as_ref();
     let counted = stats.map_or(&[][..], |stats| &stats.drops);
-    let counted = counted
-        .iter()
-        .filter(|drop| drop.reason != HARMLESS)
-        .map(|drop| {
-            let packets = history.dropped(&drop.reason, drop.packets);
-            let rate = rates.get(drop.reason.as_str()).copied().unwrap_or_default();
-            (drop.reason.as_str(), packets, rate, drop.hint.as_str())
-        });
+    let counted = counted.iter().map(|drop| {
+        let packets = history.dropped(&drop.reason, drop.packets);
+        let rate = rates.get(drop.reason.as_str()).copied().unwrap_or_default();
+        (drop.reason.as_str(), packets, rate, drop.hint.as_str())
+    });
     let mut reasons: Vec<_> = counted.filter(|(_, packets, ..)| *packets > 0).collect();
     reasons.sort_by_key(|(_, packets, rate, _)| Reverse((*rate, *packets)));
     // Events that the agent itself reports have no counter.

@@ -50,7 +50,10 @@ pub use self::{
     leases::policy,
     maintenance::{Maintenance, Schedule},
     members::NodeRecord,
-    options::{check_node_options, encrypted, without_effect},
+    options::{
+        adopt_encrypted, check_node_options, encrypted, misspelt_options, only_docker_encrypts,
+        without_effect,
+    },
     pool::smallest_free,
     refusal::{ChangeRefusal, RefusalKind},
     reply::Reply,

@@ -7,6 +7,7 @@ use overlay_model::{
     ClusterNetwork, SourceCheck, Vni,
     policy::{self, Direction},
     rule,
+    spelling::likely_option,
     subnet::least_mtu,
 };
 
@@ -27,9 +28,8 @@ const SHOWN: usize = 200;
 /// Options by name, as typed.
 type Typed = BTreeMap<String, String>;
 
-/// Warns of options without an effect, which are often misspelt.
-pub fn without_effect(options: &BTreeMap<String, String>) -> Option<String> {
-    let known = [
+fn known() -> [&'static str; 8] {
+    [
         ENCRYPTED,
         ClusterNetwork::MULTICAST,
         SourceCheck::NAME,
@@ -38,7 +38,37 @@ pub fn without_effect(options: &BTreeMap<String, String>) -> Option<String> {
         policy::MODE,
         MTU,
         VNI,
-    ];
+    ]
+}
+
+/// The options that look like a supported one which is missing, each with that one.
+pub fn misspelt_options(
+    options: &BTreeMap<String, String>,
+) -> impl Iterator<Item = (&str, &'static str)> {
+    options.keys().filter_map(|name| {
+        let meant = likely_option(name, known())?;
+        (!options.contains_key(meant)).then_some((name.as_str(), meant))
+    })
+}
+
+/// Docker encrypts whatever the value is. This gives such a value the form that managers of every release accept.
+pub fn adopt_encrypted(options: &mut BTreeMap<String, String>) {
+    if let Some(value) = options.get_mut(ENCRYPTED).filter(|it| is_on(it).is_err()) {
+        "true".clone_into(value);
+    }
+}
+
+/// Warns of the values of `encrypted` that mean the opposite to Docker.
+pub fn only_docker_encrypts(options: &BTreeMap<String, String>) -> Option<String> {
+    let value = options.get(ENCRYPTED).filter(|it| is_on(it) == Ok(false))?;
+    Some(format!(
+        "{ENCRYPTED}={value} leaves the network unencrypted, but Docker's own driver would encrypt it"
+    ))
+}
+
+/// Warns of options without an effect, which are often misspelt.
+pub fn without_effect(options: &BTreeMap<String, String>) -> Option<String> {
+    let known = known();
     let unknown = options
         .keys()
         .filter(|name| !known.contains(&name.as_str()));
@@ -133,6 +163,41 @@ fn parse_mtu(text: &str, subnets: &[IpNet], overhead: u32) -> Result<u32, String
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn one(name: &str, value: &str) -> Typed {
+        [(name.to_owned(), value.to_owned())].into()
+    }
+
+    #[test]
+    fn every_value_encrypts_but_the_two_that_get_a_warning() {
+        for value in ["", "true", "True", "yes", "1", "no", "False", "false", "0"] {
+            let mut options = one(ENCRYPTED, value);
+            adopt_encrypted(&mut options);
+
+            let is_off = ["false", "0"].contains(&value);
+            assert_eq!(encrypted(&options), Ok(!is_off), "{value}");
+            assert_eq!(only_docker_encrypts(&options).is_some(), is_off, "{value}");
+        }
+    }
+
+    #[test]
+    fn misspelt_options_are_told_from_those_of_others() {
+        for (name, meant) in [
+            ("encrypt", Some(ENCRYPTED)),
+            ("Encryption", Some(ENCRYPTED)),
+            ("encrpyted", Some(ENCRYPTED)),
+            ("com.docker.network.driver.encrypted", Some(ENCRYPTED)),
+            ("mtu", Some(MTU)),
+            ("com.docker.network.mtu", Some(MTU)),
+            ("source_check", Some(SourceCheck::NAME)),
+            (ENCRYPTED, None),
+            (MTU, None),
+            ("com.docker.network.enable_ipv6", None),
+        ] {
+            let found = misspelt_options(&one(name, "")).next().map(|it| it.1);
+            assert_eq!(found, meant, "{name}");
+        }
+    }
 
     #[test]
     fn options_without_an_effect_are_named() {

@@ -246,7 +246,7 @@ impl Coordinator<'_> {
                     "let it reach the managers at TCP port {}, upgrade it if it is older than them, or run `overlay doctor` there",
                     self.access.local.control.port()
                 ),
-            ));
+            ).outage());
         }
         Ok(secrets)
     }

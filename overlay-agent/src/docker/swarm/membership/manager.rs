@@ -185,7 +185,7 @@ impl Membership<'_> {
                 format!("Docker's swarm has the network {}, but this node is not part of an overlay swarm", first.name),
                 "run `overlay swarm update --follow-docker` on a manager of both swarms; if there is none, run \
                  `overlay swarm init` on this node first",
-            ));
+            ).outage());
             return Ok(false);
         }
         store.build((0, false), self.lifecycle, settings).await?;

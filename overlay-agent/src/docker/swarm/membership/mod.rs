@@ -229,11 +229,11 @@ impl Membership<'_> {
             Err(_) if !self.driver.agent.is_resuming() => {
                 let failure = self.driver.join_failure.lock().clone();
                 self.problems.push(match failure {
-                    Some(error) => Problem::failed("this node could not join", error).stopping_tasks(),
+                    Some(error) => Problem::failed("this node could not join", error).outage(),
                     None if joining::is_rejecting(self.driver) => Problem::new(
                         "this node rejects tasks on networks of this driver, because no manager has invited it to the cluster",
                         "run `overlay doctor` on a manager",
-                    ).stopping_tasks(),
+                    ).outage(),
                     None => Problem::new(
                         "this node has not joined yet; it does so once Docker Swarm has a network of this driver",
                         "create such a network; if there is one, run `overlay doctor` on a manager",

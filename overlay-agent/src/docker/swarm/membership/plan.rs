@@ -135,10 +135,10 @@ impl Nodes {
                     || remedy(format!("run `overlay swarm join` on {name}")),
                     str::to_owned,
                 );
-                problems.push(Problem::new(
-                    format!("node {name} is only in Docker's swarm"),
-                    remedy,
-                ));
+                problems.push(Problem {
+                    is_outage: node.is_ready,
+                    ..Problem::new(format!("node {name} is only in Docker's swarm"), remedy)
+                });
                 continue;
             };
             unmatched.retain(|other| other.member.id != member.id);

@@ -386,7 +386,7 @@ fn unclaimed_addresses(
                     other.name
                 ),
                 "remove the service and deploy it again, so that Docker assigns another address",
-            )),
+            ).outage()),
             Some(_) | None => addresses.extend([*address]),
         }
     }
