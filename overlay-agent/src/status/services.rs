@@ -104,7 +104,7 @@ pub(crate) async fn count_degraded(agent: &Agent, access: &Access) -> Option<u64
         agent
             .docker
             .as_ref()
-            .is_some_and(|it| it.excused.lock().contains::<String>(name))
+            .is_some_and(|it| it.excused.lock().is_on_purpose(name))
     };
     let short = services
         .iter()

@@ -226,7 +226,10 @@ fn mistakes_in_stacks(scene: &Scene) {
     );
     scene.sh(
         B,
-        &format!("systemd-run --unit database {}", server("0.0.0.0", 5432)),
+        &format!(
+            "docker run --detach --network host --entrypoint env box:1 {}",
+            server("0.0.0.0", 5432)
+        ),
     );
     scene.await_success(B, "ss --listening --tcp --numeric | grep :5432");
     on_host(

@@ -1,14 +1,13 @@
 //! Sends the messages of one case, echoes them, and says what has arrived.
 
 use std::{
-    fs,
     io::{self, Read as _, Write as _},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     thread,
     time::Duration,
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use nix::{
     errno::Errno,
     sys::socket::{setsockopt, sockopt},

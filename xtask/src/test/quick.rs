@@ -54,6 +54,7 @@ pub(super) const FEATURES: &[&str] = &[
     "the_command_has_an_address_and_reaches",
     "a_healthy_host_is_diagnosed",
     "the_doctor_finds_a_fault",
+    "endpoints_and_virtual_ips_fill_a_network",
     "looking::",
     "metrics_count_what_passes",
     // The cluster.

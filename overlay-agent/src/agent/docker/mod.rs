@@ -1,6 +1,7 @@
 //! What the agent keeps about Docker's networks and containers. Both the API and Docker's driver use it.
 
 pub(crate) mod attached;
+mod excused;
 mod follow;
 pub(crate) mod records;
 

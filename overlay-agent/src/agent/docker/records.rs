@@ -3,7 +3,7 @@
 //! `<data-dir>/docker`.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs,
     net::IpAddr,
     path::{Path, PathBuf},
@@ -23,7 +23,7 @@ use tokio::{
 };
 use tracing::warn;
 
-use super::attached::AttachedRecord;
+use super::{attached::AttachedRecord, excused::Excused};
 
 /// The newest format of these files, and the one that is written.
 const FORMAT: u64 = 1;
@@ -97,8 +97,8 @@ pub(crate) struct Records {
     pub(crate) conflicts: watch::Sender<BTreeMap<String, String>>,
     /// Why the agent is not connected to Docker. Not on disk.
     pub(crate) engine_error: watch::Sender<Option<String>>,
-    /// The services that lack tasks on purpose, by name: they are scaled to zero, done, or being updated. Not on disk.
-    pub(crate) excused: Mutex<BTreeSet<String>>,
+    /// Not on disk.
+    pub(crate) excused: Mutex<Excused>,
     /// The services that are on Docker's overlay driver and on this one, by name. Not on disk.
     pub(crate) half_moved: Mutex<Vec<String>>,
 }

@@ -11,6 +11,7 @@ use overlay_cluster::{
     server::{AgentInfo, ErrorKind, Managers as _},
 };
 use overlay_model::{ClusterService, Role, TaskState, chain};
+use tokio::time::Instant;
 
 use super::{AgentReport, KnownNode, KnownService, ManagerReport, PortState, Report};
 use crate::{
@@ -102,7 +103,7 @@ async fn counted_services(agent: &Agent, access: &Access) -> Vec<KnownService> {
         KnownService {
             name: service.name.clone(),
             status: status::services::counted(&tasks),
-            is_excused: tasks.len() < count || excused.contains(&service.name),
+            is_excused: tasks.len() < count || excused.contains(&service.name, Instant::now()),
             is_of_docker: service.labels.contains_key(ClusterService::OF_DOCKER),
         }
     });

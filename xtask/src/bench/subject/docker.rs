@@ -11,7 +11,7 @@ use overlay_tests::{
     },
     interrupt,
     traffic::{PingCount, ping},
-    underlay::Shape,
+    underlay::{Offloads, Shape},
 };
 
 use super::{Location, Name, Part, Route};
@@ -36,7 +36,9 @@ pub(super) fn build(
     package: Option<&Path>,
 ) -> Result<Part<Booted>> {
     let is_service = matches!(name, Name::DockerService | Name::DriverService);
-    if !name.is_encrypted() {
+    // The outside is on a switch, which would split and merge every packet a second time.
+    let has_outside = is_service || !name.is_encrypted() && wiring.offloads == Offloads::On;
+    if has_outside {
         wiring.shape = Shape::Switch;
     }
     let tree = maker.hosts_with_docker(DEFAULT_RELEASE)?;
@@ -85,7 +87,7 @@ pub(super) fn build(
             (Location::In, through(1)?),
             (Location::Mesh, through(0)?),
         ]
-    } else if name.is_encrypted() {
+    } else if !has_outside {
         vec![(Location::Remote, route(&client, &server, address))]
     } else {
         let ports = ["tcp", "udp"]

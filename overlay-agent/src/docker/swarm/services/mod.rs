@@ -145,12 +145,10 @@ impl<'a> Services<'a> {
             survey.listed.clone_from(&networks.listed);
         }
         self.is_listing = true;
-        let excused = survey
-            .services
-            .objects
-            .iter()
-            .filter(|it| it.is_at_rest || it.is_updating);
-        *self.driver.records.excused.lock() = excused.map(|it| it.name.clone()).collect();
+        let excused = &self.driver.records.excused;
+        excused
+            .lock()
+            .update(&survey.services.objects, Instant::now());
         // The cluster also has the services that are leaving for another driver.
         let is_known = |id| view.services.contains_key(&service_id(id));
         let services = survey.services.objects.iter();
