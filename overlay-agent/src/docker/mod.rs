@@ -48,7 +48,7 @@ use self::{
 pub(crate) use self::{
     refused::CANNOT_START,
     socket::{inherited as inherited_socket, try_listen},
-    swarm::stand_by,
+    swarm::{membership::INVITATIONS, stand_by},
 };
 use crate::{
     agent::{Agent, docker::Records},

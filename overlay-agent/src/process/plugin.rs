@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{
     agent::docker::records::{plugin_marker, write_plugin_marker},
+    docker::INVITATIONS,
     doctor::engine::check_engine,
 };
 
@@ -125,6 +126,10 @@ pub fn disable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> 
             .filter(|(driver, _)| is_our_driver(driver))
             .map(|(_, network)| network)
             .collect();
+        ensure!(
+            used != [INVITATIONS],
+            "workers are being invited to the cluster; run `overlay-agent disable-plugin` on the workers first, and here again a minute later"
+        );
         ensure!(
             used.is_empty(),
             "the driver {name} is in use by these networks: {}; remove them first, or on a worker, their containers",

@@ -289,6 +289,18 @@ fn closed_paths(scene: &Scene) {
 }
 
 fn mistakes_on_hosts(scene: &Scene) {
+    let for_database = |rest| format!("iptables -I INPUT -p tcp --dport 5432 {rest}\n");
+    on_host(
+        scene,
+        B,
+        &(for_database("-j DROP") + &for_database("-i docker_gwbridge -j ACCEPT")),
+        (
+            Fail,
+            "closed to containers of this driver",
+            "the interface ovgw",
+        ),
+        &for_database("-i ovgw -j ACCEPT"),
+    );
     let start = "systemctl start overlay-agent";
     on_host(
         scene,

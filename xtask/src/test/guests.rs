@@ -39,6 +39,7 @@ const USUAL: [(&str, &[&str]); 2] = [
             RECORDING,
             "two_hosts_work_from_the_first_start",
             "as_on_a_bridge",
+            "takes_three_packets",
             "external_keys::",
         ],
     ),

@@ -152,7 +152,7 @@ impl Suite {
             Self::Upgrade => format!("binary(=upgrade) - test({ENCRYPTED})"),
             // Those have no use for an earlier release.
             Self::Package => {
-                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(tasks::) - test(worker::) - test(harmless::) - test(rules::) - test(apps::)".to_owned()
+                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(tasks::) - test(troubles::) - test(worker::) - test(harmless::) - test(rules::) - test(apps::)".to_owned()
             }
             Self::Engines(_) => "binary(=containers) + (binary(=stacks) & test(usual::)) \
                 + (binary(=lifecycle) - test(documents::) - test(release::) - test(apps::)) + (binary(=package) & test(contents::))"

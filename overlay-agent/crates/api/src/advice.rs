@@ -71,11 +71,16 @@ impl Launcher {
     }
 
     pub(crate) fn start(self, run_dir: &Path) -> String {
-        let command = match self {
-            Self::Systemd => "systemctl start overlay-agent".to_owned(),
-            Self::Other => format!("overlay-agent --run-dir {}", run_dir.display()),
-        };
-        format!("start it with `{command}`, or use --run-dir to select a running agent")
+        match self {
+            Self::Systemd => format!(
+                "start it with `systemctl start overlay-agent`; if that fails, run `overlay-agent --check`, and {}",
+                self.check_log()
+            ),
+            Self::Other => format!(
+                "start it with `overlay-agent --run-dir {}`, or use --run-dir to select a running agent",
+                run_dir.display()
+            ),
+        }
     }
 
     fn stop(self) -> &'static str {

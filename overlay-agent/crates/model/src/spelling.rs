@@ -85,10 +85,15 @@ pub fn likely_peer<'a>(name: &str, services: impl IntoIterator<Item = &'a str>) 
         .or_else(|| words.find(|word| is_near(&name, word)))
 }
 
-/// Short words have too many neighbours, and names that differ in a number belong to a series.
+/// Short words have too many neighbours, so only swapped letters count there. Names that differ in a number belong to a series.
 fn is_near(typed: &str, word: &str) -> bool {
     let stem = |text| str::trim_end_matches(text, |c: char| c.is_ascii_digit());
-    let slips = word.len().min(10) / 5;
+    let is_shuffled = word.len() > 2
+        && typed.len() == word.len()
+        && word
+            .chars()
+            .all(|it| typed.matches(it).count() == word.matches(it).count());
+    let slips = (word.len().min(10) / 5).max(is_shuffled.into());
     typed.len().abs_diff(word.len()) <= slips
         && osa_distance(typed, word) <= slips
         && (typed == word || stem(typed) != stem(word))
@@ -113,6 +118,9 @@ mod tests {
         for key in ["com.example.allow-to", "allow", "encrypted"] {
             assert_eq!(likely_key(key), None, "{key}");
         }
+        assert_eq!(likely_peer("wbe", ["web"]), Some("web"));
+        assert_eq!(likely_peer("app", ["api"]), None);
+        assert_eq!(likely_peer("api", ["app"]), None);
         let peers = ["Internet", "intenet", "all", "postgress", "worker2", "dc"];
         assert_eq!(
             peers.map(|name| likely_peer(name, ["postgres", "worker1", "db"])),

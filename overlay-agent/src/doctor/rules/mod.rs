@@ -2,6 +2,7 @@
 
 mod evaluate;
 mod forward;
+mod input;
 mod lapsed;
 mod listing;
 mod skipped;
@@ -93,6 +94,10 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
         underlay.device.as_deref(),
     ));
     checks.extend(unseen_bans(&ruleset, &firewall));
+    let at_host = shared
+        .transit_pools()
+        .and_then(|pools| input::checks(&ruleset, pools));
+    checks.extend(at_host.into_iter().flatten());
     checks.extend(flowtable(&ruleset));
     checks.extend(skipped::at_ports(shared, &ruleset));
     // Output rules for Docker's ranges are not meant for containers.

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::{
-    Failure, Membership, check_same_swarm,
+    Failure, INVITATIONS, Membership, check_same_swarm,
     coordinator::{Coordinator, Memory},
     distrusts, leases, led_index,
     plan::{Nodes, Ours},
@@ -175,7 +175,7 @@ impl Membership<'_> {
             return Ok(false);
         }
         let networks = engine.networks().await?.objects.into_iter();
-        let networks = networks.filter(|network| is_our_driver(&network.driver));
+        let networks = networks.filter(|it| is_our_driver(&it.driver) && it.name != INVITATIONS);
         let Some(first) = networks.min_by_key(|network| network.created_ns) else {
             return Ok(false);
         };

@@ -41,6 +41,7 @@ use tokio::{
 };
 use tracing::{debug, info};
 
+pub(crate) use self::invitation::INVITATIONS;
 use self::{
     invitation::Answer,
     manager::Managing,
@@ -48,7 +49,7 @@ use self::{
     settings::Host,
 };
 pub(in crate::docker) use self::{
-    invitation::{INVITATIONS, Invitation, Invited},
+    invitation::{Invitation, Invited},
     store::restore_policy,
 };
 use super::joining;
@@ -405,9 +406,7 @@ async fn reachable(managers: &[SocketAddr]) -> Result<SocketAddr, ApiError> {
         "no manager of the overlay swarm answers at {}",
         managers.join(", ")
     ))
-    .with_help(
-        "open this TCP port between the hosts; if the managers are lost, the swarm rebuilds itself",
-    ))
+    .with_help("open this TCP port between the hosts; if it is open, start the agent on a manager"))
 }
 
 /// Position in this manager's log, if it votes and has a leader.

@@ -114,7 +114,7 @@ impl Nodes {
     pub(super) fn differences(&self, follows: bool) -> Vec<Problem> {
         let remedy = |by_hand: String| {
             if follows {
-                "wait for the change to be synced from Docker".to_owned()
+                "wait for the change to be synced from Docker; if that takes a minute, run `overlay doctor` on that node".to_owned()
             } else {
                 format!(
                     "{by_hand}, or run `overlay swarm update --follow-docker` on a manager of both swarms"

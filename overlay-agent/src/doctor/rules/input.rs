@@ -1,0 +1,131 @@
+//! Input rules that treat our containers unlike Docker's, because they name its bridge, or only the beginning of its subnet.
+
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+};
+
+use ipnet::IpNet;
+use overlay_api::types::Check;
+use overlay_kernel::netlink::Socket;
+use overlay_model::{Protocol, TransitPools, transit_address};
+
+use super::{
+    NAME, RECEIVED,
+    evaluate::{Packet, dropped},
+    listing::Ruleset,
+};
+use crate::{
+    doctor::{fail, some_of, warn},
+    plumbing::{
+        GATEWAY_NAME,
+        docker_ranges::{BRIDGES, bridge},
+        port_users::listeners,
+    },
+};
+
+/// Each takes two passes through all rules.
+const MAX_SERVERS: usize = 64;
+
+const BRIDGE: &str = BRIDGES[0];
+
+/// Another check reports a pool outside of Docker's ranges.
+pub(super) fn checks(ruleset: &Ruleset, pools: TransitPools) -> Option<Vec<Check>> {
+    let pool = pools
+        .iter()
+        .find(|it| it.addr().is_ipv4() && !pools.need_alias())?;
+    let host = bridge(&mut Socket::open().ok()?, BRIDGE).ok()??;
+    let mut servers = BTreeSet::new();
+    for protocol in [Protocol::Tcp, Protocol::Udp] {
+        for socket in listeners(protocol) {
+            let ip = socket.address.ip();
+            let ip = if ip.is_unspecified() { host.addr() } else { ip };
+            if ip.is_ipv4() && !ip.is_loopback() {
+                servers.insert((protocol, SocketAddr::new(ip, socket.address.port())));
+            }
+        }
+    }
+    // Its first task, behind the host and the routing mesh.
+    let task = host.hosts().nth(2)?;
+    compare(ruleset, (task, pool), servers.into_iter().take(MAX_SERVERS))
+}
+
+fn compare(
+    ruleset: &Ruleset,
+    (task, pool): (IpAddr, IpNet),
+    servers: impl Iterator<Item = (Protocol, SocketAddr)>,
+) -> Option<Vec<Check>> {
+    let ours = transit_address(pool, 1)?;
+    let (mut closed, mut open) = (Vec::new(), Vec::new());
+    for (protocol, server) in servers {
+        let passes = |source, device| {
+            let packet = Packet {
+                source,
+                destination: server.ip(),
+                protocol: &protocol.to_string(),
+                port: Some(server.port()),
+                is_received: true,
+                device: Some(device),
+                forwarded_to: None,
+                is_established: false,
+            };
+            dropped(ruleset, RECEIVED, &packet).is_none()
+        };
+        let ports = match (passes(task, BRIDGE), passes(ours, GATEWAY_NAME)) {
+            (true, false) => &mut closed,
+            (false, true) => &mut open,
+            _ => continue,
+        };
+        ports.push(format!("{}/{protocol}", server.port()));
+    }
+    let remedy = format!(
+        "repeat the input rules that name {BRIDGE} or its addresses for the interface {GATEWAY_NAME}, or the source {pool}"
+    );
+    let detail = |state, ports: &[String]| {
+        format!(
+            "ports of this host are {state} to containers of this driver, but not to those of Docker's: {}",
+            some_of(ports)
+        )
+    };
+    let closed = (!closed.is_empty()).then(|| fail(NAME, detail("closed", &closed), &remedy));
+    let open = (!open.is_empty()).then(|| warn(NAME, detail("open", &open), &remedy));
+    Some(closed.into_iter().chain(open).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use overlay_api::types::CheckVerdict::{Fail, Warn};
+
+    use super::*;
+
+    #[test]
+    fn only_rules_that_tell_the_drivers_apart_are_found() {
+        for (rules, expected) in [
+            (
+                "iifname \"docker_gwbridge\" tcp dport 5432 accept\ndrop",
+                Some(Fail),
+            ),
+            ("ip saddr 172.18.0.0/24 accept\ndrop", Some(Fail)),
+            ("iifname \"docker*\" drop", Some(Warn)),
+            ("ip saddr 172.18.0.0/16 accept\ndrop", None),
+            (
+                "iifname \"docker_gwbridge\" tcp dport 25 accept\ndrop",
+                None,
+            ),
+            (
+                "iifname { \"docker_gwbridge\", \"ovgw\" } accept\ndrop",
+                None,
+            ),
+        ] {
+            let listing = format!(
+                "table ip t {{\nchain c {{\ntype filter hook input priority 0;\n{rules}\n}}\n}}"
+            );
+            let sources = ([172, 18, 0, 3].into(), "172.18.128.0/17".parse().unwrap());
+            let servers = [(Protocol::Tcp, ([172, 18, 0, 1], 5432).into())];
+
+            let checks = compare(&Ruleset::read(&listing), sources, servers.into_iter()).unwrap();
+
+            assert_eq!(checks.first().map(|it| it.verdict), expected, "{rules}");
+        }
+    }
+}
