@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs iperf3 from this manager of Docker Swarm to another node: on the hosts' network, on Docker's overlay driver and on
+# Runs iperf3 from this manager of Docker Swarm to another node: on the hosts' network, on Docker's driver and on
 # this one, in turns. The other node must accept 5201/tcp and 5201/udp. IPERF3_IMAGE names another image with iperf3.
 set -euo pipefail
 export LC_ALL=C

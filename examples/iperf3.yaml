@@ -1,4 +1,4 @@
-# Three iperf3 servers on one node and three idle clients on another: on the hosts' network, on Docker's overlay driver and
+# Three iperf3 servers on one node and three idle clients on another: on the hosts' network, on Docker's driver and
 # on this one. iperf3.sh deploys it.
 x-client: &client
   image: ${IPERF3_IMAGE:-networkstatic/iperf3}
