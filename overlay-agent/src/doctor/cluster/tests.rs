@@ -160,7 +160,7 @@ fn a_manager_is_reached_by_one_port_of_two() {
     assert_eq!(
         problems(&report),
         "\
-! gossip: b is reachable at 192.0.2.2:2377 but not at its gossip address 192.0.2.2:7946, so its endpoints are hidden
+✗ gossip: b is reachable at 192.0.2.2:2377 but not at its gossip address 192.0.2.2:7946, so its endpoints are hidden
   → allow UDP and TCP traffic to and from that port
 "
     );
