@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn missing_files_and_headings_are_found() {
         let page = workspace::root().join("README.md");
-        let text = "[a](#limits) [b](#none) ![c](docs/none.svg) [d](examples) [e](https://example.com) \
+        let text = "[a](#use-it) [b](#none) ![c](docs/none.svg) [d](examples) [e](https://example.com) \
                     [f](docs/docker.md#nodes) [g](docs/docker.md#none)";
 
         let broken: Vec<_> = local_links(text)
