@@ -37,7 +37,17 @@ fn a_port_in_use_is_refused_with_its_holder() {
 
     // The other hosts publish the service, and this one reports that it cannot.
     let _service = web(&swarm, &["--publish", "8080:80"], &[0]);
-    let is_reported = || swarm[1].doctor_fails_with(name.trim()).expect("a report");
+    let is_reported = || {
+        let parts = [
+            r#""name":"published ports""#,
+            r#""verdict":"fail""#,
+            name.trim(),
+        ];
+        let findings = swarm[1].findings(&[]).expect("a report");
+        findings
+            .iter()
+            .any(|it| parts.iter().all(|part| it.contains(part)))
+    };
     eventually(Duration::from_secs(10), "is reported", is_reported);
     drop(held);
 }

@@ -1,4 +1,4 @@
-//! Processes of the host that have lost their clients. As on Docker's driver, a service of Docker Swarm takes a port that is in use.
+//! Processes of the host that have lost their clients. A service of Docker Swarm takes a port that is in use.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -131,7 +131,8 @@ fn doctor_says_when_no_source_port_is_left() {
     // The kernel replaces a port below 512 by another such one.
     let take = |port| open(one.namespace(), port, &listener).client;
     let _taken: Vec<TcpStream> = (1..512).map(take).collect();
-    assert!(!is_named());
+    let healthy = scene.host.overlay(&["doctor"]).expect("a diagnosis");
+    assert!(!healthy.contains("no source port"));
 
     let refused = two
         .namespace()

@@ -14,7 +14,7 @@ use super::{
     listing::Ruleset,
 };
 use crate::{
-    doctor::{fail, warn},
+    doctor::{fail, finding, warn},
     plumbing::{
         GATEWAY_NAME,
         boot::has_data_plane,
@@ -61,12 +61,9 @@ pub(super) fn checks(
         } in blockages(ruleset, (pool, pools), underlay, has_ports)
         {
             // These bans are meant for containers.
-            let verdict = if rule.chain == DOCKER_USER {
-                warn
-            } else {
-                fail
-            };
-            let check = verdict(
+            let is_intended = rule.chain == DOCKER_USER;
+            let check = finding(
+                !is_intended,
                 NAME,
                 format!("{impact}: packets are dropped by {rule}"),
                 remedy(&[command]),
