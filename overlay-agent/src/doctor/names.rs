@@ -31,6 +31,13 @@ pub(super) fn server(shared: &Shared) -> Check {
     }
     let listeners = shared.names.state().listeners;
     let problems: Vec<String> = listeners.values().flatten().cloned().collect();
+    if !problems.is_empty() && !shared.settings.outside.enabled {
+        return warn(
+            NAME,
+            "containers have no DNS server, because outside access is disabled",
+            "set outside.enabled to true, or dns.enabled to false",
+        );
+    }
     if !problems.is_empty() {
         return fail(
             NAME,

@@ -75,6 +75,7 @@ pub(super) fn routes(shared: &Shared) -> Check {
     let desired = shared.desired();
     let unroutable: Vec<String> = desired
         .others()
+        .filter(|node| !node.has_placeholder())
         .filter(|node| !summary.underlay_routes.contains_key(&node.address))
         .map(|node| format!("{} ({})", node.name, node.address))
         .collect();

@@ -68,3 +68,19 @@ pub struct Node {
     /// Address blocks for its endpoints, by network.
     pub blocks: BTreeMap<Vni, Vec<IpNet>>,
 }
+
+impl Node {
+    /// The address of a node that has lost `former` to another. No host has it: it is reserved (240.0.0.0/4), or for discarded
+    /// packets (`100::/64`, RFC 6666).
+    pub fn placeholder(former: IpAddr, number: u16) -> IpAddr {
+        match former {
+            IpAddr::V4(_) => IpAddr::from((240 << 24 | u32::from(number)).to_be_bytes()),
+            IpAddr::V6(_) => IpAddr::from([0x100, 0, 0, 0, 0, 0, 0, number]),
+        }
+    }
+
+    pub fn has_placeholder(&self) -> bool {
+        let [first, last] = [1, u16::MAX].map(|number| Self::placeholder(self.address, number));
+        (first..=last).contains(&self.address)
+    }
+}

@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-use overlay_model::{Member, NodeId, RequestId, Role};
+use overlay_model::{Member, Node, NodeId, RequestId, Role};
 
 use super::{Manager, identifiers, undecided};
 use crate::{
@@ -150,17 +150,12 @@ fn holder<'a>(members: &'a [Member], join: &Join) -> Option<&'a Member> {
         .find(|other| other.data_path == join.data_path)
 }
 
-/// Gives a node a data-path address that no host has: a reserved one (240.0.0.0/4), or one for discarded packets
-/// (`100::/64`, RFC 6666). `None` if it has one already.
+/// Gives a node a [placeholder](Node::placeholder). `None` if it has one already.
 fn to_placeholder(member: &Member, all: &[Member]) -> Option<Join> {
     let taken: BTreeSet<IpAddr> = all.iter().map(|other| other.data_path).collect();
-    let mut placeholders =
-        (1..=u16::MAX)
-            .take(all.len())
-            .map(|number: u16| match member.data_path {
-                IpAddr::V4(_) => IpAddr::from((240 << 24 | u32::from(number)).to_be_bytes()),
-                IpAddr::V6(_) => IpAddr::from([0x100, 0, 0, 0, 0, 0, 0, number]),
-            });
+    let mut placeholders = (1..=u16::MAX)
+        .take(all.len())
+        .map(|number| Node::placeholder(member.data_path, number));
     if placeholders
         .clone()
         .any(|address| address == member.data_path)
