@@ -137,6 +137,11 @@ fn stays_within(families: Families, encap: Encap) {
         ..wire(families)
     };
     let pair = pair(wiring, encap);
+    // Then the SYN keeps its MSS, and segments fill the MTU.
+    pair.one
+        .namespace()
+        .sysctl("net.ipv4.tcp_sack", "0")
+        .expect("no SACK");
     for to in addresses(&pair.two) {
         let exchange = Exchange::new(pair.one.namespace(), pair.two.namespace(), to);
         let directory = pair.session().directory();

@@ -4,8 +4,8 @@ use std::{fs, path::Path, time::Duration};
 
 use anyhow::Result;
 use overlay_tests::{
-    Counters, Host, Pair, Single,
-    cluster::BLUE_NOBODY,
+    Container, Counters, Host, Pair, Single,
+    cluster::{BLUE, BLUE_NOBODY},
     eventually, interrupt,
     process::{Daemon, tail},
     static_config::Limits,
@@ -343,10 +343,17 @@ fn explain_finds_what_is_broken() {
 #[test]
 fn the_doctor_warns_before_something_hurts() {
     let limits = Limits {
-        endpoints: 2,
+        endpoints: 20,
         ..Limits::default()
     };
     let pair = Pair::with(|config| config.limits(limits)).expect("a pair");
+    // Each takes an entry for each family.
+    let attach = |number| {
+        let container = Container::new(pair.session(), &format!("c{number}")).expect("a container");
+        container.attach(&pair.a, BLUE, &[]).expect("attached");
+        container
+    };
+    let _others: Vec<Container> = (2..10).map(attach).collect();
     ip(&pair.a, "route add 10.1.0.0/16 dev eth0 table 52").expect("a route");
     fs::write(pair.a.config_file(), "datapath:\n  prot: 4789\n").expect("written");
 
@@ -354,10 +361,12 @@ fn the_doctor_warns_before_something_hurts() {
 
     assert_eq!(code, Some(0), "{checks}");
     for words in [
-        "ENDPOINT uses 2 of 2 entries (`endpoints`)",
+        "ENDPOINT uses 18 of 20 entries (`endpoints`)",
         "10.1.0.0/23 of network blue overlaps the route to 10.1.0.0/16 on eth0",
         "line 2: datapath: unknown field `prot`",
     ] {
         assert!(checks.to_string().contains(words), "{words}: {checks}");
     }
+    let _last = attach(10);
+    assert!(pair.a.doctor_fails_with("uses 20 of 20").expect("a report"));
 }
