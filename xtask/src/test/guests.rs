@@ -75,8 +75,8 @@ const CARDS: [(&str, &str, &str); 3] = [
     ("igb", "igb", "faulty_card"),
 ];
 
-/// The time limit of a test.
-const TIMEOUT: Duration = Duration::from_mins(10);
+/// Ends a test that hangs. The longest one takes nine minutes on a busy machine.
+const TIMEOUT: Duration = Duration::from_mins(25);
 
 /// That of the tests of an upgrade, and of the usual stacks.
 const LONG_TIMEOUT: Duration = Duration::from_mins(45);
