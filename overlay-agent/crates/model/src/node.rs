@@ -70,17 +70,16 @@ pub struct Node {
 }
 
 impl Node {
-    /// The address of a node that has lost `former` to another. No host has it: it is reserved (240.0.0.0/4), or for discarded
-    /// packets (`100::/64`, RFC 6666).
-    pub fn placeholder(former: IpAddr, number: u16) -> IpAddr {
-        match former {
+    /// The addresses for a node that has lost `former` to another, in a cluster of this size. They are reserved (240.0.0.0/4),
+    /// or for discarded packets (`100::/64`, RFC 6666). There are no more than needed, because some clouds use the former range.
+    pub fn placeholders(former: IpAddr, nodes: usize) -> impl Iterator<Item = IpAddr> {
+        (1..=u16::MAX).take(nodes).map(move |number| match former {
             IpAddr::V4(_) => IpAddr::from((240 << 24 | u32::from(number)).to_be_bytes()),
             IpAddr::V6(_) => IpAddr::from([0x100, 0, 0, 0, 0, 0, 0, number]),
-        }
+        })
     }
 
-    pub fn has_placeholder(&self) -> bool {
-        let [first, last] = [1, u16::MAX].map(|number| Self::placeholder(self.address, number));
-        (first..=last).contains(&self.address)
+    pub fn is_placeholder(address: IpAddr, nodes: usize) -> bool {
+        Self::placeholders(address, nodes).any(|it| it == address)
     }
 }

@@ -150,18 +150,13 @@ fn holder<'a>(members: &'a [Member], join: &Join) -> Option<&'a Member> {
         .find(|other| other.data_path == join.data_path)
 }
 
-/// Gives a node a [placeholder](Node::placeholder). `None` if it has one already.
+/// Gives a node a [placeholder](Node::placeholders). `None` if it has one already.
 fn to_placeholder(member: &Member, all: &[Member]) -> Option<Join> {
-    let taken: BTreeSet<IpAddr> = all.iter().map(|other| other.data_path).collect();
-    let mut placeholders = (1..=u16::MAX)
-        .take(all.len())
-        .map(|number| Node::placeholder(member.data_path, number));
-    if placeholders
-        .clone()
-        .any(|address| address == member.data_path)
-    {
+    if Node::is_placeholder(member.data_path, all.len()) {
         return None;
     }
+    let taken: BTreeSet<IpAddr> = all.iter().map(|other| other.data_path).collect();
+    let mut placeholders = Node::placeholders(member.data_path, all.len());
     Some(Join {
         node: member.id,
         hostname: member.hostname.clone(),
