@@ -12,7 +12,7 @@ use overlay_api::types::Check;
 use overlay_dns::{NetnsFile, ResolvConf, is_dns_name};
 
 use super::{fail, ok, some_of, warn};
-use crate::shared::Shared;
+use crate::{shared::Shared, upkeep::dns};
 
 /// Timeout for all resolvers together.
 const TIMEOUT: Duration = Duration::from_millis(800);
@@ -25,19 +25,19 @@ const QUERY: [u8; 17] = [
 /// Whether the DNS server for containers runs.
 pub(super) fn server(shared: &Shared) -> Check {
     const NAME: &str = "names";
-    let settings = &shared.settings.dns;
-    if !settings.enabled {
+    if !shared.settings.dns.enabled {
         return ok(NAME, "disabled (dns.enabled)");
     }
-    let listeners = shared.names.state().listeners;
-    let problems: Vec<String> = listeners.values().flatten().cloned().collect();
-    if !problems.is_empty() && !shared.settings.outside.enabled {
+    let wanted = dns::addresses(shared);
+    if wanted.is_empty() && !shared.settings.outside.enabled {
         return warn(
             NAME,
             "containers have no DNS server, because outside access is disabled",
             "set outside.enabled to true, or dns.enabled to false",
         );
     }
+    let listeners = shared.names.state().listeners;
+    let problems: Vec<String> = listeners.values().flatten().cloned().collect();
     if !problems.is_empty() {
         return fail(
             NAME,
@@ -46,7 +46,7 @@ pub(super) fn server(shared: &Shared) -> Check {
         );
     }
     let addresses: Vec<String> = listeners.keys().map(ToString::to_string).collect();
-    if addresses.len() < settings.addresses.len() {
+    if addresses.len() < wanted.len() {
         return warn(
             NAME,
             "the DNS server is not listening yet",

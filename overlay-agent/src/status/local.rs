@@ -29,7 +29,7 @@ use crate::{
     problems::{Listed, Problems},
     shared::Shared,
     swarm::how_to_join,
-    upkeep::data_directory,
+    upkeep::{data_directory, dns},
 };
 
 fn problems(problems: &Problems) -> Vec<ProblemInfo> {
@@ -298,9 +298,11 @@ fn names(shared: &Shared) -> Option<NamesStatus> {
         return None;
     }
     let state = shared.names.state();
+    let wanted = dns::addresses(shared);
     let problem = |address| match state.listeners.get(address) {
         Some(problem) => problem.clone(),
-        None => Some("not started yet".to_owned()),
+        None if wanted.contains(address) => Some("not started yet".to_owned()),
+        None => Some(format!("{address} needs outside access (outside.enabled)")),
     };
     let addresses = shared.settings.dns.addresses.iter();
     let servers = addresses.map(|address| NameServer {

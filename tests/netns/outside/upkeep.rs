@@ -154,6 +154,10 @@ fn switched_off_there_is_no_external_access() {
     assert!(!tables.contains("overlay"), "{tables}");
     let routes = guest.exec("ip", &["route"]).expect("routes");
     assert!(!routes.contains("default"), "{routes}");
+    let report = scene.host.overlay(&["doctor"]).expect("no failure");
+    assert!(report.contains("containers have no DNS server"), "{report}");
+    let status = scene.host.overlay(&["status"]).expect("a status");
+    assert!(status.contains("needs outside access"), "{status}");
 }
 
 /// A device like that of a VPN, with an address.

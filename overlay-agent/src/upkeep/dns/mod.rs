@@ -74,7 +74,7 @@ async fn answer_queries(shared: Arc<Shared>, inputs: LoopbackInputs) -> io::Resu
     let on_loopback = loopback::run(containers, Arc::clone(&responder), inputs);
     let for_host = serve(
         responder,
-        settings.addresses.clone(),
+        addresses(&shared),
         settings.port,
         names.listeners.clone(),
         Arc::new(|place| Listener::Host(place).stored_or(|| overlay_dns::bind(place))),
@@ -93,8 +93,8 @@ async fn answer_queries(shared: Arc<Shared>, inputs: LoopbackInputs) -> io::Resu
 
 fn close_unwanted(shared: &Shared) {
     let settings = &shared.settings.dns;
-    let addresses = settings.addresses.iter();
-    let on_host = addresses.map(|address| Listener::Host(SocketAddr::new(*address, settings.port)));
+    let addresses = addresses(shared).into_iter();
+    let on_host = addresses.map(|address| Listener::Host(SocketAddr::new(address, settings.port)));
     let inside = addresses_inside(shared).into_iter();
     let inside = inside.map(|address| Listener::Inside(SocketAddr::new(address, DNS_PORT)));
     let endpoints = shared.directory().list();
@@ -103,6 +103,14 @@ fn close_unwanted(shared: &Shared) {
         .chain(inside)
         .chain(containers.map(Listener::Loopback));
     stored::close_all_but(wanted, shared.dns_namespace.is_some());
+}
+
+/// Where the server listens. The default addresses belong to the gateway, which only exists with outside access.
+pub(crate) fn addresses(shared: &Shared) -> Vec<IpAddr> {
+    let configured = shared.settings.dns.addresses.iter().copied();
+    configured
+        .filter(|address| shared.settings.outside.enabled || !DNS_ADDRESSES.contains(address))
+        .collect()
 }
 
 /// Where the server listens in its own namespace.
