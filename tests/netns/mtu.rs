@@ -137,12 +137,10 @@ fn stays_within(families: Families, encap: Encap) {
         ..wire(families)
     };
     let pair = pair(wiring, encap);
-    // Then the SYN keeps its MSS, and segments fill the MTU.
-    pair.one
-        .namespace()
-        .sysctl("net.ipv4.tcp_sack", "0")
-        .expect("no SACK");
-    for to in addresses(&pair.two) {
+    let targets = addresses(&pair.two).into_iter();
+    for (to, sack) in targets.flat_map(|to| [(to, "1"), (to, "0")]) {
+        let client = pair.one.namespace();
+        client.sysctl("net.ipv4.tcp_sack", sack).expect("set");
         let exchange = Exchange::new(pair.one.namespace(), pair.two.namespace(), to);
         let directory = pair.session().directory();
         let capture =
@@ -154,7 +152,12 @@ fn stays_within(families: Families, encap: Encap) {
         let lengths = capture.stop().expect("lengths");
         let largest = lengths.iter().max();
         assert!(lengths.len() > 1400, "only {} packets", lengths.len());
-        assert_eq!(largest, Some(&(wiring.mtu + ETHERNET)), "{to}");
+        let full = Some(&(wiring.mtu + ETHERNET));
+        assert!(largest <= full, "{to}: {largest:?}");
+        if sack == "0" {
+            // Then the SYN keeps its MSS, and segments fill the MTU.
+            assert_eq!(largest, full, "{to}");
+        }
     }
 }
 

@@ -75,7 +75,7 @@ const CARDS: [(&str, &str, &str); 3] = [
     ("igb", "igb", "faulty_card"),
 ];
 
-/// Ends a test that hangs. The longest one takes nine minutes on a busy machine.
+/// Ends a test that hangs. The longest one takes seven minutes, and more than ten on a busy machine.
 const TIMEOUT: Duration = Duration::from_mins(25);
 
 /// That of the tests of an upgrade, and of the usual stacks.
