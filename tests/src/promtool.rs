@@ -17,5 +17,5 @@ pub fn check_rules(file: &Path) -> Result<()> {
 }
 
 fn promtool() -> Command {
-    Command::new(tools::program("prometheus", "promtool"))
+    Command::new(tools::program("promtool", "promtool"))
 }

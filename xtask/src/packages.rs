@@ -37,7 +37,7 @@ const PROGRAMS: [(&str, &str); 25] = [
     ("nftables", "nft"),
     ("nginx", "nginx"),
     ("procps", "ps"),
-    ("prometheus", "promtool"),
+    ("promtool", "promtool"),
     ("python3-minimal", "python3"),
     ("rpm", "rpmbuild"),
     ("socat", "socat"),
@@ -47,7 +47,7 @@ const PROGRAMS: [(&str, &str); 25] = [
 ];
 
 /// These would start a server or take another package's place, so they go into `target/tools`.
-const UNPACKED: [&str; 4] = ["keepalived", "musl-dev", "nginx", "prometheus"];
+const UNPACKED: [&str; 4] = ["keepalived", "musl-dev", "nginx", "promtool"];
 
 /// How long to wait for another apt.
 const LOCK_TIMEOUT: Duration = Duration::from_mins(5);
@@ -72,9 +72,12 @@ pub(crate) fn ensure(wanted: &[&str], install: Install) -> Result<()> {
     let (unpacked, mut installed): (Vec<_>, Vec<_>) = missing(wanted)?
         .into_iter()
         .partition(|name| UNPACKED.contains(name));
+    if !unpacked.is_empty() && first_unknown(&unpacked).is_some() {
+        update()?;
+    }
     let mut libraries = Vec::new();
     for name in &unpacked {
-        libraries.extend(libraries_of(name)?);
+        libraries.extend(libraries_of(provider(name))?);
     }
     let libraries: Vec<&str> = libraries.iter().map(String::as_str).collect();
     installed.extend(not_installed(&libraries)?);
@@ -83,7 +86,16 @@ pub(crate) fn ensure(wanted: &[&str], install: Install) -> Result<()> {
     }
     unpacked
         .iter()
-        .try_for_each(|name| unpack(name, &tools::directory(name)))
+        .try_for_each(|name| unpack(provider(name), &tools::directory(name)))
+}
+
+/// Debian 12 has promtool in the package of the server.
+fn provider(name: &str) -> &str {
+    if name == "promtool" && first_unknown(&[name]).is_some() {
+        "prometheus"
+    } else {
+        name
+    }
 }
 
 /// Fails at once if [`ensure()`] would have to install something, and may not or has no apt.
@@ -119,9 +131,6 @@ fn missing<'a>(wanted: &[&'a str]) -> Result<Vec<&'a str>> {
 
 /// The shared libraries on which a package depends.
 fn libraries_of(name: &str) -> Result<Vec<String>> {
-    if first_unknown(&[name]).is_some() {
-        update()?;
-    }
     let mut depends = Command::new("apt-cache");
     depends.env("LC_ALL", "C").args(["depends", name]);
     let listed = process::output(depends)?;

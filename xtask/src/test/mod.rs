@@ -50,7 +50,7 @@ const PACKAGES: [&str; 22] = [
     "nftables",
     "nginx",
     "procps",
-    "prometheus",
+    "promtool",
     "python3-minimal",
     "socat",
     "tcpdump",
