@@ -59,7 +59,8 @@ stop_serving_docker() {
         remove_unused_networks
         [ ! -e /var/lib/overlay/docker/plugin ] || docker plugin rm --force overlay-ebpf:latest >/dev/null || true
     fi
-    systemctl stop overlay-docker.socket
+    # Otherwise a restart of a failing agent would cancel this job.
+    systemctl stop --job-mode=replace-irreversibly overlay-docker.socket
 }
 
 # The host remains a member of its swarm.

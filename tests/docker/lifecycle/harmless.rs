@@ -36,6 +36,10 @@ const NO_TYPO: &str = ": >/etc/overlay/agent.yaml";
 const OTHERS_WORK: &str =
     "timeout 25 docker volume ls; timeout 25 docker run --rm --volume data:/data box:1 true";
 
+/// Makes a restart of the failing agent come while a removal stops the socket.
+const SLOW_STOP: &str = r"cd /etc/systemd/system; mkdir overlay-standby.service.d
+    printf '[Service]\nExecStop=/bin/sleep 2\n' >overlay-standby.service.d/slow.conf";
+
 /// What each client reaches.
 type Record = BTreeMap<&'static str, String>;
 
@@ -204,6 +208,7 @@ fn after_a_boot_the_mesh_waits_for_docker_and_its_bans() {
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn an_unsuitable_host_keeps_its_docker_and_its_dpkg() {
     let scene = Scene::boot(&NAMES[..=A]);
+    scene.sh(A, SLOW_STOP);
     for (unit, setting, reason) in [
         (
             "overlay-agent.service",
@@ -244,7 +249,7 @@ fn an_unsuitable_host_keeps_its_docker_and_its_dpkg() {
         scene.sh(A, OTHERS_WORK);
         scene.sh(
             A,
-            &format!("apt-get purge --yes overlay; rm -r {directory}"),
+            &format!("apt-get purge --yes overlay 2>&1; rm -r {directory}"),
         );
         assert_eq!(
             scene.sh(
