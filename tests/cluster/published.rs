@@ -50,7 +50,7 @@ fn serve(task: &Container, port: u16) {
 fn connect(swarm: &Swarm, port: u16) -> std::io::Result<TcpStream> {
     swarm[OUTSIDE]
         .namespace()
-        .connect(published(&swarm[0], port), SHORT)
+        .connect(published(&swarm[0], port), sockets::TIMEOUT)
 }
 
 fn is_answered(mut stream: &TcpStream) -> bool {

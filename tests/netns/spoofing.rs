@@ -23,7 +23,7 @@ const SPOOFED: [(&str, u8); 2] = [("10.1.0.50", 23), ("fd00:1::50", 64)];
 const PORT: u16 = 7000;
 
 /// How long a datagram may take.
-const TIMEOUT: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 fn scene() -> (Pair, Guest) {
     let pair = pair(wire(Families::V4), Encap::Native);

@@ -12,10 +12,10 @@ use overlay_tests::{interrupt, link, setting::number};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
 use super::{
-    BLUE, HOST_V6, Member, PRIVATE, PUBLIC, SUBNETS, Scene, TIMEOUT, address,
+    BLUE, HOST_V6, Member, PRIVATE, PUBLIC, QUIET, SUBNETS, Scene, TIMEOUT, address,
     downloads::{self, Download},
     model::{self, Lists, Party},
-    probe::{self, Outcome, PATIENCE, PORTS, Port},
+    probe::{self, Outcome, PORTS, Port},
 };
 
 const KEYS: [&str; 2] = ["allow-from", "allow-to"];
@@ -357,18 +357,25 @@ impl World {
         }
     }
 
-    /// Probes until all is as expected. Nothing may pass meanwhile that was forbidden `before`, too.
+    /// Probes until all is as expected. Nothing may pass meanwhile that was forbidden `before`, too, and nothing
+    /// may be lost that was allowed, unless a container is new.
     fn compare(&self, before: &BTreeMap<Probe, bool>, what: &str) {
         let expected = self.expected();
         let mut open: Vec<Probe> = expected.keys().copied().collect();
         let mut seen = Vec::new();
-        let agrees = interrupt::wait_until(TIMEOUT, || {
+        let mut round = || {
             seen = self.probe(&open);
             for (probe, outcome) in &seen {
                 let is_forbidden = !expected[probe] && before.get(probe) != Some(&true);
                 assert!(
                     !is_forbidden || *outcome != Outcome::Open,
                     "{what}: {probe:?} passes; {:?}",
+                    self.lists
+                );
+                let stays_allowed = expected[probe] && before.get(probe) == Some(&true);
+                assert!(
+                    !stays_allowed || *outcome != Outcome::Silent || is_restart(what),
+                    "{what}: {probe:?} is lost; {:?}",
                     self.lists
                 );
             }
@@ -387,12 +394,10 @@ impl World {
             seen.retain(|_| is_right.next() == Some(false));
             open = seen.iter().map(|(probe, _)| *probe).collect();
             open.is_empty()
-        });
-        assert!(
-            agrees.expect("no interruption"),
-            "{what}: {seen:?} with {:?}",
-            self.lists
-        );
+        };
+        // The first round has all probes, and can itself outlast the limit in an emulated machine.
+        let agrees = round() || interrupt::wait_until(TIMEOUT, round).expect("no interruption");
+        assert!(agrees, "{what}: {seen:?} with {:?}", self.lists);
     }
 
     fn probe(&self, probes: &[Probe]) -> Vec<(Probe, Outcome)> {
@@ -435,7 +440,7 @@ impl World {
         for (_, download) in downloads {
             download.end();
         }
-        interrupt::pause(PATIENCE).expect("no interruption");
+        interrupt::pause(QUIET).expect("no interruption");
         for (way, download) in downloads {
             let patience = if expected[way] {
                 TIMEOUT
@@ -477,6 +482,10 @@ impl World {
     }
 }
 
+fn is_restart(step: &str) -> bool {
+    step.contains("restart")
+}
+
 fn has_alias(number: usize) -> bool {
     CONTAINERS[number]
         .2
@@ -498,7 +507,7 @@ fn packets_and_explain_agree_with_the_model_after_every_step() {
             what
         });
         // A container's connections end with it.
-        if !what.contains("restart") {
+        if !is_restart(&what) {
             world.judge_downloads(&downloads, &what);
         }
         drop(downloads);

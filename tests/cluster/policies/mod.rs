@@ -26,6 +26,9 @@ const HOST_V6: &str = "fd00:9::1";
 /// How long the nodes may need to agree on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How long a packet that should not arrive is waited for.
+const QUIET: Duration = Duration::from_millis(300);
+
 /// Two hosts with the network [`BLUE`], and servers on them and outside.
 struct Scene {
     servers: Vec<Servers>,

@@ -4,6 +4,7 @@ use std::{
     fmt,
     io::{self, ErrorKind, Read as _, Write as _},
     net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    thread,
     time::Duration,
 };
 
@@ -13,7 +14,10 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::{TIMEOUT, eventually};
 
 /// How long a probe waits for an answer.
-pub(super) const PATIENCE: Duration = Duration::from_millis(300);
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The programs refuse a thousand packets per second with an answer, and further ones without.
+const BETWEEN_REFUSALS: Duration = Duration::from_millis(1);
 
 /// What [`Servers`] answer.
 pub(super) const PORTS: [Port; 4] = [Port::Tcp(80), Port::Tcp(81), Port::Udp(80), Port::Icmp];
@@ -118,7 +122,12 @@ pub(super) fn all(from: &Namespace, targets: &[(IpAddr, Port)]) -> Vec<Outcome> 
     };
     let probe = || {
         std::fs::write("/proc/sys/net/ipv4/ping_group_range", "0 0").expect("ping sockets");
-        targets.iter().map(outcome).collect()
+        let pace = |outcome: &Outcome| {
+            if *outcome == Outcome::Refused {
+                thread::sleep(BETWEEN_REFUSALS);
+            }
+        };
+        targets.iter().map(outcome).inspect(pace).collect()
     };
     from.run(probe).expect("the namespace")
 }

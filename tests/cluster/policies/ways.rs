@@ -12,14 +12,12 @@ use overlay_tests::{Counters, Namespace, traffic::Exchange, words};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{
-    BLUE, PUBLIC, Scene, address, eventually, expect,
-    probe::{Outcome, PATIENCE, Port},
+    BLUE, PUBLIC, QUIET, Scene, address, eventually, expect,
+    probe::{Outcome, Port},
 };
 
 fn socket(namespace: &Namespace, port: u16) -> UdpSocket {
-    namespace
-        .udp(("0.0.0.0", port), PATIENCE)
-        .expect("a socket")
+    namespace.udp(("0.0.0.0", port), QUIET).expect("a socket")
 }
 
 #[test]
