@@ -16,7 +16,10 @@ use crate::{
 };
 
 /// How long tcpdump may take to listen.
-const LISTENING: Duration = Duration::from_secs(5);
+const LISTENING: Duration = Duration::from_mins(1);
+
+/// How long a capture goes on at its end while packets keep coming.
+const DRAINING: Duration = Duration::from_secs(5);
 
 /// The capture is complete when nothing was written for so long.
 const QUIET_PERIOD: Duration = Duration::from_millis(200);
@@ -127,14 +130,20 @@ impl Capture {
     /// An interrupted tcpdump drops packets that it has not read yet.
     fn await_quiet_period(&self) -> Result<()> {
         let mut before = None;
-        interrupt::wait_until(LISTENING, || {
+        interrupt::wait_until(DRAINING, || {
             let now = fs::metadata(&self.file).map(|file| file.len()).ok();
-            let is_silent = now == before;
+            let is_silent = now == before && !self.is_working();
             before = now;
             thread::sleep(QUIET_PERIOD);
             is_silent
         })?;
         Ok(())
+    }
+
+    /// Whether tcpdump runs, or waits for a processor or the disk.
+    fn is_working(&self) -> bool {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.tcpdump.pid()));
+        status.is_ok_and(|it| it.contains("State:\tR") || it.contains("State:\tD"))
     }
 }
 

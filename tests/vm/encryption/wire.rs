@@ -190,7 +190,7 @@ pub(super) fn multicast_and_floating_addresses_are_sealed_too(scene: &Scene) {
     });
 }
 
-/// Two thousand packets of one flow wait for a slow link, and one of another flow passes them.
+/// Two thousand packets wait in a queue that hardly moves, and a later one passes them.
 pub(super) fn overtaken_packets_are_accepted(scene: &Scene) {
     let tc = |line: &str| {
         let words: Vec<&str> = line.split(' ').collect();
@@ -206,11 +206,7 @@ pub(super) fn overtaken_packets_are_accepted(scene: &Scene) {
             serde_json::from_str(&tc("-s -json qdisc show dev eth0")).expect("JSON");
         queues[0]["qlen"].as_u64().expect("a length")
     };
-    tc("qdisc add dev eth0 root handle 1: htb default 1");
-    set_rate("100kbit");
-    tc("qdisc add dev eth0 parent 1:1 fq_codel target 1s interval 10s");
-
-    for count in [2000, 1] {
+    let send = |count: u32| {
         let socket = scene.one.namespace().run(|| UdpSocket::bind("0.0.0.0:0"));
         let socket = socket.expect("the namespace").expect("a socket");
         setsockopt(&socket, sockopt::SndBufForce, &(1 << 24)).expect("a buffer");
@@ -219,7 +215,16 @@ pub(super) fn overtaken_packets_are_accepted(scene: &Scene) {
                 .send_to(&[0; 64], (scene.targets[0], 9))
                 .expect("sent");
         }
-    }
+    };
+    // What no filter chooses leaves at once.
+    tc("qdisc add dev eth0 root handle 1: htb");
+    set_rate("1kbit");
+    tc("qdisc add dev eth0 parent 1:1 pfifo limit 4096");
+    tc("filter add dev eth0 parent 1: protocol ip u32 match ip protocol 50 0xff flowid 1:1");
+
+    send(2000);
+    tc("filter del dev eth0 parent 1:");
+    send(1);
     let overtaken = waiting();
     set_rate("10mbit");
     assert!(interrupt::wait_until(AGREED, || waiting() == 0).expect("no interruption"));
@@ -370,7 +375,10 @@ pub(super) fn a_published_port_of_an_encrypted_network_is_reached_by_esp(scene: 
     let mut service = Service::create(&scene.swarm, "web", &options).expect("a service");
     service.start_task(1).expect("a task");
     let to: SocketAddr = published(&scene.swarm[0], 8080);
-    let target = Target::http(scene.swarm[2].namespace(), to);
+    let target = Target {
+        timeout: Duration::from_secs(10),
+        ..Target::http(scene.swarm[2].namespace(), to)
+    };
     target.await_answer(AGREED).expect("an answer");
 
     let capture = scene.catch(TUNNELLED);
