@@ -75,11 +75,8 @@ const CARDS: [(&str, &str, &str); 3] = [
     ("igb", "igb", "faulty_card"),
 ];
 
-/// Ends a test that hangs. The longest one takes seven minutes, and more than ten on a busy machine.
-const TIMEOUT: Duration = Duration::from_mins(25);
-
-/// That of the tests of an upgrade, and of the usual stacks.
-const LONG_TIMEOUT: Duration = Duration::from_mins(45);
+/// Ends a test that hangs. An upgrade takes twenty minutes, and so do other tests on a busy machine.
+const TIMEOUT: Duration = Duration::from_mins(45);
 
 /// That of the written and generated stacks.
 const TIMEOUT_OF_STACKS: Duration = Duration::from_hours(48);
@@ -202,7 +199,7 @@ pub(super) fn arm64(kernel: &str, settings: &Settings<'_>) -> Result<Vec<Guest>>
 
     let mut cargo = Musl::ready(Architecture::Arm64, tooling)?.cargo("test")?;
     cargo.arg("--package=overlay-tests");
-    let mut machine = Machine::new(kernel, LONG_TIMEOUT, built_by(cargo, "vm")?);
+    let mut machine = Machine::new(kernel, TIMEOUT, built_by(cargo, "vm")?);
     machine.name.push_str("-arm64");
     machine.options.extend([
         "--arch=arm64".to_owned(),
@@ -225,7 +222,7 @@ pub(super) fn cards(kernel: &str, filter: Option<&str>) -> Result<Vec<Guest>> {
     let (mut guests, program) = (Vec::new(), built("cards")?);
     let names = listed(&program)?;
     for (model, driver, tests) in CARDS {
-        let mut machine = Machine::new(kernel, LONG_TIMEOUT, program.clone());
+        let mut machine = Machine::new(kernel, TIMEOUT, program.clone());
         machine.name = format!("{kernel}-{driver}");
         // With more processors, a card has several queues, between which packets can overtake each other.
         let options = [format!("--card={model}"), "--cpus=1".to_owned()];
@@ -239,7 +236,7 @@ pub(super) fn cards(kernel: &str, filter: Option<&str>) -> Result<Vec<Guest>> {
 
 /// Tests of the upgrade of encrypted networks.
 pub(super) fn upgrade(filter: Option<&str>) -> Result<Vec<Guest>> {
-    let machine = Machine::new(WITH_ESP, LONG_TIMEOUT, built("upgrade")?);
+    let machine = Machine::new(WITH_ESP, TIMEOUT, built("upgrade")?);
     machine.tests(&listed(&machine.program)?, &[ENCRYPTED], filter)
 }
 
@@ -247,7 +244,7 @@ pub(super) fn upgrade(filter: Option<&str>) -> Result<Vec<Guest>> {
 pub(super) fn docker_swarm(kernel: &str, stacks: Stacks, filter: Option<&str>) -> Result<Guest> {
     let (timeout, skipped): (_, &[&str]) = match stacks {
         Stacks::Usual => (
-            LONG_TIMEOUT,
+            TIMEOUT,
             &["--skip=written::", "--skip=generated::", "--skip=moved::"],
         ),
         Stacks::Many => (TIMEOUT_OF_STACKS, &["--skip=usual::"]),
