@@ -157,6 +157,11 @@ impl Machine {
 /// The tests for every kernel, under this one.
 pub(super) fn every_kernel(kernel: &str, settings: &Settings<'_>) -> Result<Vec<Guest>> {
     let mut machine = Machine::new(kernel, TIMEOUT, built("vm")?);
+    if settings.extent == Extent::Quick {
+        // Its clock is independent of this machine's speed.
+        machine.options.push("--cpus=1".to_owned());
+        machine.name.push_str("-one-cpu");
+    }
     if settings.records {
         let directory = Records::directory();
         files::create_directory(&directory)?;

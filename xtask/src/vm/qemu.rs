@@ -217,6 +217,10 @@ fn command(
     let (machine, console): (&[&str], _) = match (guest.architecture, accelerator) {
         (Architecture::Amd64, _) if guest.counts_instructions => (&[AMD64, COUNTING], "ttyS0"),
         (Architecture::Amd64, Accelerator::Kvm) => (&[AMD64, KVM], "ttyS0"),
+        // A busy host then uses up none of the guest's time limits. Several processors could only count by taking turns.
+        (Architecture::Amd64, Accelerator::Emulator) if guest.cpus == 1 && guest.card.is_none() => {
+            (&[AMD64, COUNTING], "ttyS0")
+        }
         (Architecture::Amd64, Accelerator::Emulator) => {
             (&[AMD64, EMULATOR, EMULATED_AMD64], "ttyS0")
         }
