@@ -1,13 +1,14 @@
 //! Multicast and broadcast.
 
 use std::{
+    array, iter,
     net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
     time::Instant,
 };
 
 use overlay_tests::{Swarm, link, service::refusal};
 
-use super::{BLUE, Member, PORT, address, counted, eventually, senders, socket, swarm};
+use super::{BLUE, Member, PORT, address, answer, counted, eventually, socket, swarm};
 
 const GROUPS: [&str; 2] = ["239.9.9.9", "ff05::9"];
 const BROADCASTS: [&str; 3] = ["10.1.0.255", "255.255.255.255", "ff02::1"];
@@ -25,12 +26,13 @@ fn listener(member: &Member) -> UdpSocket {
     socket
 }
 
+/// Each datagram has its destination as text.
 fn send(member: &Member, to: &str, count: usize) {
     let socket = socket(member.namespace(), 0);
     socket.set_broadcast(true).expect("broadcasts");
     for _ in 0..count {
         socket
-            .send_to(b"?", SocketAddr::new(address(to), PORT))
+            .send_to(to.as_bytes(), SocketAddr::new(address(to), PORT))
             .expect("a datagram");
     }
 }
@@ -38,8 +40,24 @@ fn send(member: &Member, to: &str, count: usize) {
 fn await_delivery(sender: &Member, to: &str, listener: &UdpSocket) {
     eventually(to, || {
         send(sender, to, 1);
-        !senders(listener).is_empty()
+        iter::from_fn(|| answer(listener)).any(|text| text == to)
     });
+}
+
+/// How many datagrams a member has received. After the `expected` ones, it is sent a marker, which ends the count.
+fn count(sender: &Member, member: &Member, listener: &UdpSocket, expected: usize) -> usize {
+    let mut received = iter::from_fn(|| {
+        let mut text = None;
+        eventually("a datagram", || {
+            text = answer(listener);
+            text.is_some()
+        });
+        text
+    });
+    let awaited = received.by_ref().take(expected).count();
+    let marker = member.v4().to_string();
+    send(sender, &marker, 1);
+    awaited + received.take_while(|text| *text != marker).count()
 }
 
 #[test]
@@ -54,7 +72,7 @@ fn by_default_multicast_and_broadcast_stay_on_their_node() {
         await_delivery(&sender, to, &here);
     }
 
-    assert_eq!(senders(&there), [] as [IpAddr; 0]);
+    assert_eq!(count(&sender, &far, &there, 0), 0);
 }
 
 #[test]
@@ -74,22 +92,26 @@ fn with_the_option_each_listener_of_any_node_gets_one_copy_and_nobody_else() {
         await_delivery(&sender, to, &everybody);
     }
     let listeners = [&near, &far[0], &far[1]];
-    let receive = || listeners.map(|listener| senders(listener).len());
+    let receive = |expected| -> [usize; 3] {
+        array::from_fn(|place| count(&sender, &members[place], listeners[place], expected))
+    };
     let received_by_idle = || {
         idle.each_ref()
             .map(|it| link::received(it.namespace(), "eth0").expect("a count"))
     };
-    receive();
+    for member in &members {
+        sender.await_reply(member.v4());
+    }
 
     for group in GROUPS {
-        eventually(group, || {
-            send(&sender, group, 1);
-            receive() == [1; 3]
-        });
+        for listener in listeners {
+            await_delivery(&sender, group, listener);
+        }
+        receive(0);
         let before = received_by_idle();
         let copies = counted(&swarm, || {
             send(&sender, group, 10);
-            assert_eq!(receive(), [10; 3], "{group}");
+            assert_eq!(receive(10), [10; 3], "{group}");
         });
 
         assert_eq!(
