@@ -36,6 +36,8 @@ pub(crate) enum Kind {
     Path,
     /// A worker's connection to the managers.
     Managers,
+    /// The DNS server's sockets in a container.
+    Names,
 }
 
 impl Kind {
@@ -43,7 +45,7 @@ impl Kind {
         [Self::Network, Self::Service, Self::Container, Self::Node];
 
     /// These end with the data plane.
-    pub(crate) const OF_PLANE: [Self; 7] = [
+    pub(crate) const OF_PLANE: [Self; 8] = [
         Self::DataPlane,
         Self::Routes,
         Self::File,
@@ -51,6 +53,7 @@ impl Kind {
         Self::Group,
         Self::Path,
         Self::Managers,
+        Self::Names,
     ];
 
     pub(crate) fn all() -> impl Iterator<Item = Self> {
@@ -75,6 +78,7 @@ impl Kind {
             Self::Group => "group",
             Self::Path => "path",
             Self::Managers => "managers",
+            Self::Names => "names",
         }
     }
 }

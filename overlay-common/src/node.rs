@@ -101,3 +101,8 @@ pub const ENGINE_DNS: [u8; 4] = [127, 0, 0, 11];
 /// The port of [`ENGINE_DNS`] at which the agent listens in a container, in host byte order. Port 53 stays free for a
 /// DNS server of the container. Servers avoid this one, because it is among the kernel's ephemeral ports.
 pub const LOOPBACK_DNS_PORT: u16 = 47_053;
+
+/// Where the agent listens if [`LOOPBACK_DNS_PORT`] is taken: Docker's resolver draws its own from the ephemeral ports.
+/// This one is below them, and no service has it. It is not the first choice, because 0.4.0 does not know it, and the
+/// sockets outlive upgrades and downgrades.
+pub const FALLBACK_DNS_PORT: u16 = 253;

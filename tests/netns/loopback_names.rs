@@ -12,6 +12,7 @@ const UPSTREAM: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 53
 
 /// Where the agent listens in a container.
 const AGENTS_PORT: u16 = 47_053;
+const FALLBACK_PORT: u16 = 253;
 
 const SERVER_FAILURE: u8 = 2;
 
@@ -52,17 +53,31 @@ fn names_resolve_behind_a_containers_firewall_and_no_other_query_gets_past_it() 
 }
 
 #[test]
-fn names_resolve_in_a_container_that_uses_the_agents_port_itself() {
+fn names_resolve_in_a_container_that_uses_the_agents_ports_itself() {
     let single = Single::start().expect("a host");
-    let own = single
-        .one
-        .namespace()
-        .run(|| UdpSocket::bind(("0.0.0.0", AGENTS_PORT)));
-    let _own = own.expect("the namespace").expect("a socket");
+    let [_own, fallback] = [AGENTS_PORT, FALLBACK_PORT].map(|port| {
+        single
+            .one
+            .namespace()
+            .udp(("0.0.0.0", port), TIMEOUT)
+            .expect("a socket")
+    });
+    let is_reported = || {
+        let findings = single.a.findings(&[]).expect("findings");
+        findings
+            .concat()
+            .contains("could not listen for DNS queries in one")
+    };
 
     for _ in 0..3 {
         find_itself(&single.one);
     }
+    eventually(TIMEOUT, "a finding", is_reported);
+
+    drop(fallback);
+    eventually(TIMEOUT * 2, "no finding", || !is_reported());
+    names::shut_in(single.one.namespace()).expect("rules");
+    find_itself(&single.one);
 }
 
 #[test]

@@ -42,6 +42,7 @@ pub(super) fn check(
         Kind::Group => ("multicast", true),
         Kind::Network | Kind::Service | Kind::Container | Kind::Node => (DOCKER, is_outage),
         Kind::Policy => ("policies", is_outage),
+        Kind::Names => ("names", is_outage),
         Kind::File => ("endpoint files", is_outage),
         // The checks of the cluster ask the managers themselves.
         Kind::Managers => return None,

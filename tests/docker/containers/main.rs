@@ -42,6 +42,7 @@ const TESTS: &[Test] = tests![
     names::a_container_has_aliases_and_a_short_id,
     names::an_address_leads_back_to_the_name,
     names::names_resolve_behind_a_containers_own_firewall,
+    names::names_resolve_if_dockers_resolver_has_drawn_the_agents_port,
     networks::a_network_of_the_swarm_comes_to_every_engine_and_goes,
     networks::a_network_made_by_docker_comes_to_every_host,
     networks::a_network_unlike_the_one_of_the_swarm_is_refused_with_the_difference,

@@ -65,6 +65,40 @@ pub(crate) fn names_resolve_behind_a_containers_own_firewall(scene: &Scene) {
     }
 }
 
+/// Docker's resolver starts with the first user-defined network, and takes any ephemeral port.
+pub(crate) fn names_resolve_if_dockers_resolver_has_drawn_the_agents_port(scene: &Scene) {
+    scene.network("blue", "");
+    scene.sh(A, "docker network create plain");
+    let web = scene.run(A, "web", "--network plain");
+    let far = scene.run(B, "far", "--network blue");
+
+    for (name, connect) in [
+        ("connected", "docker network connect blue connected"),
+        (
+            "attached",
+            "overlay attach --network blue --name attached --netns $namespace",
+        ),
+    ] {
+        let shop = scene.run(A, name, "--network bridge");
+        scene.sh(A, &format!(
+                "namespace=$(docker inspect --format '{{{{.NetworkSettings.SandboxKey}}}}' {name})
+                ports() {{ echo $@ | nsenter --net=$namespace tee /proc/sys/net/ipv4/ip_local_port_range; }}
+                ports 47053 47053; docker network connect plain {name}; ports 32768 60999
+                nsenter --net=$namespace ss -Huln | grep 127.0.0.11:47053
+                {connect}"
+        ));
+
+        shop.reaches(&far);
+        for protocol in ["+notcp", "+tcp"] {
+            for (other, network) in [(&far, "blue"), (&web, "plain")] {
+                let found = shop.sh(&format!("dig +short +tries=1 {protocol} {}", other.name));
+                assert_eq!(found, other.address(network), "{name} {protocol}");
+            }
+        }
+    }
+    scene.sh(A, "overlay detach attached");
+}
+
 /// The bridge `black` is the control for `blue`.
 pub(crate) fn bridges_and_our_networks_are_searched_in_one_order(scene: &Scene) {
     scene.network("blue", "");

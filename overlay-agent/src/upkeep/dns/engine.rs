@@ -23,6 +23,7 @@ use crate::plumbing::{
 
 /// The agent's own sockets in a container. Docker's resolver has the same address, which other engines have adopted.
 const OURS: SocketAddr = DnsWantedEvents::SERVER;
+const FALLBACK: SocketAddr = DnsWantedEvents::FALLBACK;
 
 /// `TCP_LISTEN` and `TCP_CLOSE` in `include/net/tcp_states.h`; UDP sockets without a peer have the latter.
 const LISTENING: &str = "0A";
@@ -46,6 +47,11 @@ impl Containers {
         };
         let gone = "the container's network namespace no longer exists";
         namespace.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, gone))
+    }
+
+    /// Whether the programs take some socket of a container for the agent's.
+    pub(super) fn has_server(&self, id: NamespaceId) -> io::Result<bool> {
+        self.run(id, || Ok(sockets(&read("udp")).any(|it| it.local == OURS)))
     }
 
     /// Runs a task in a namespace. The namespace is kept alive only by the task and the sockets that it creates.
@@ -85,9 +91,11 @@ impl EngineSockets for Containers {
 
 /// The resolver's port in a list of sockets. Port 53 would lead back to the agent.
 fn port(list: &str, state: &str) -> Option<u16> {
-    let mut listeners = sockets(list).filter(|socket| socket.state == state);
-    let found = listeners.find(|socket| {
-        socket.local.ip() == OURS.ip() && ![DNS_PORT, OURS.port()].contains(&socket.local.port())
+    let listeners = || sockets(list).filter(|socket| socket.state == state);
+    let has_fallback = listeners().any(|socket| socket.local == FALLBACK);
+    let ours = if has_fallback { FALLBACK } else { OURS };
+    let found = listeners().find(|socket| {
+        socket.local.ip() == OURS.ip() && ![DNS_PORT, ours.port()].contains(&socket.local.port())
     })?;
     Some(found.local.port())
 }
@@ -105,9 +113,11 @@ mod tests {
         let connected = "   3: 0B00007F:C350 0100007F:1F90 01 00000000:00000000\n";
         let resolver = "   4: 0B00007F:9C40 00000000:0000 07 00000000:00000000\n";
         let ours = "   5: 0B00007F:B7CD 00000000:0000 07 00000000:00000000\n";
+        let fallback = "   6: 0B00007F:00FD 00000000:0000 07 00000000:00000000\n";
         let port = |lines: &[&str]| port(&(HEAD.to_owned() + &lines.concat()), UNCONNECTED);
 
         assert_eq!(port(&[wildcard, usual, connected, ours]), None);
         assert_eq!(port(&[wildcard, usual, connected, resolver]), Some(40_000));
+        assert_eq!(port(&[fallback, ours]), Some(OURS.port()));
     }
 }

@@ -26,10 +26,17 @@ use tokio::{
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
+use tracing::warn;
 
 use super::{clients::Containers, stored::Listener};
-use crate::{owner::EndpointChange, plumbing::DNS_PORT};
+use crate::{
+    owner::EndpointChange,
+    plumbing::DNS_PORT,
+    problems::{Kind, Problem, RETRYING},
+};
+
+const SERVER: SocketAddr = DnsWantedEvents::SERVER;
+const FALLBACK: SocketAddr = DnsWantedEvents::FALLBACK;
 
 /// Time between two looks whether anything else still keeps a namespace. Its endpoints outlive it by that much.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
@@ -55,6 +62,8 @@ struct Servers {
     /// By the namespace's cookie.
     running: BTreeMap<u64, CancellationToken>,
     tasks: JoinSet<()>,
+    /// Each ends with a cookie if that namespace needs sockets.
+    checks: JoinSet<Option<u64>>,
 }
 
 /// Runs until the ring buffer fails.
@@ -69,24 +78,29 @@ pub(super) async fn run(
         responder,
         running: BTreeMap::new(),
         tasks: JoinSet::new(),
+        checks: JoinSet::new(),
     };
     let present = shared.directory().list();
     // Unlike `listens_in`, this closes a single socket that a killed agent has left.
     let has_sockets = |cookie| matches!(Listener::Loopback(cookie).stored(), Ok(Some(_)));
     shared.names.has_loopback.store(true, Ordering::Relaxed);
-    for endpoint in present
-        .iter()
-        .filter(|it| it.is_dockers || it.cookie.is_some_and(has_sockets))
-    {
-        servers.start(endpoint);
+    for endpoint in &present {
+        if endpoint.is_dockers || endpoint.cookie.is_some_and(has_sockets) {
+            servers.start(endpoint);
+        } else {
+            servers.check(endpoint);
+        }
     }
     loop {
         tokio::select! {
             Some(_stopped) = servers.tasks.join_next() => {}
+            Some(checked) = servers.checks.join_next() => if let Some(cookie) = checked? {
+                servers.start_for(cookie);
+            },
             cookie = inputs.queries.next() => servers.start_for(cookie?),
             Some(change) = inputs.changes.recv() => match change {
                 EndpointChange::Attached(endpoint) if endpoint.is_dockers => servers.start(&endpoint),
-                EndpointChange::Attached(_) => {}
+                EndpointChange::Attached(endpoint) => servers.check(&endpoint),
                 EndpointChange::Detached(endpoint) => servers.stop_if_last(&endpoint),
             },
         }
@@ -100,6 +114,15 @@ pub(crate) fn listens_in(cookie: u64) -> bool {
 }
 
 impl Servers {
+    /// If an engine's resolver has drawn our port, the programs send it all queries, and report none.
+    fn check(&mut self, endpoint: &Attachment) {
+        let containers = Arc::clone(&self.containers);
+        let (namespace, cookie) = (endpoint.namespace, endpoint.cookie);
+        self.checks.spawn_blocking(move || {
+            cookie.filter(|_| matches!(containers.has_server(namespace), Ok(true)))
+        });
+    }
+
     fn start_for(&mut self, cookie: u64) {
         if self.running.contains_key(&cookie) {
             return;
@@ -124,19 +147,18 @@ impl Servers {
                 containers: Arc::clone(&self.containers),
                 namespace: endpoint.namespace,
                 cookie,
+                is_dockers: endpoint.is_dockers,
             };
-            let interval = if endpoint.is_dockers {
-                DOCKERS_LOOK_INTERVAL
-            } else {
-                LOOK_INTERVAL
-            };
-            let run = server.run(Arc::clone(&self.responder), endpoint.name.clone(), interval);
+            let run = server
+                .clone()
+                .run(Arc::clone(&self.responder), endpoint.name.clone());
             let stop = CancellationToken::new();
             let run = stop.clone().run_until_cancelled_owned(run);
             // The sockets stay stored if the task is dropped, as when the agent stops.
             self.tasks.spawn(async move {
                 run.await;
                 Listener::Loopback(cookie).close();
+                server.report(None);
             });
             stop
         });
@@ -160,36 +182,57 @@ struct Server {
     containers: Arc<Containers>,
     namespace: NamespaceId,
     cookie: u64,
+    is_dockers: bool,
 }
 
 impl Server {
-    async fn run(self, responder: Arc<Responder>, endpoint: String, interval: Duration) {
-        let mut has_warned = false;
+    async fn run(self, responder: Arc<Responder>, endpoint: String) {
         loop {
             let error = match self.sockets().await {
-                Ok(sockets) => tokio::select! {
-                    error = serve_loopback(&responder, sockets, self.namespace) => error,
-                    error = self.watch(interval) => error,
-                },
+                Ok(sockets) => {
+                    self.report(None);
+                    tokio::select! {
+                        error = serve_loopback(&responder, sockets, self.namespace) => error,
+                        error = self.watch() => error,
+                    }
+                }
                 Err(error) => error,
             };
             Listener::Loopback(self.cookie).close();
-            if has_warned || error.kind() == io::ErrorKind::NotFound {
-                debug!(
-                    error = chain(&error),
-                    endpoint, "not listening for DNS queries in the container"
-                );
-            } else {
-                has_warned = true;
-                warn!(
-                    error = chain(&error),
-                    endpoint,
-                    address = %DnsWantedEvents::SERVER,
-                    "could not listen for DNS queries in the container; until this succeeds, Docker's resolver answers them, or they must pass its firewall"
-                );
-            }
+            let is_gone = error.kind() == io::ErrorKind::NotFound;
+            self.report((!is_gone).then(|| self.problem(&endpoint, &error)));
             sleep(RETRY_INTERVAL).await;
         }
+    }
+
+    fn problem(&self, endpoint: &str, error: &io::Error) -> Problem {
+        let result = if self.is_dockers {
+            "it cannot resolve service names"
+        } else {
+            "they must pass its firewall"
+        };
+        let detail = format!(
+            "could not listen for DNS queries in {endpoint}, so {result}: {}",
+            chain(error)
+        );
+        let remedy = if error.kind() == io::ErrorKind::AddrInUse {
+            format!(
+                "free TCP and UDP port {} or {} in the container",
+                SERVER.port(),
+                FALLBACK.port()
+            )
+        } else {
+            RETRYING.to_owned()
+        };
+        Problem {
+            is_outage: self.is_dockers,
+            ..Problem::new(detail, remedy)
+        }
+    }
+
+    fn report(&self, problem: Option<Problem>) {
+        let problems = &self.containers.0.problems;
+        problems.report(Kind::Names, &self.cookie.to_string(), problem);
     }
 
     async fn sockets(&self) -> io::Result<Sockets> {
@@ -210,7 +253,12 @@ impl Server {
     }
 
     /// Ends when neither a file nor a process leads to the namespace.
-    async fn watch(&self, interval: Duration) -> io::Error {
+    async fn watch(&self) -> io::Error {
+        let interval = if self.is_dockers {
+            DOCKERS_LOOK_INTERVAL
+        } else {
+            LOOK_INTERVAL
+        };
         loop {
             let path = match self.blocking(Self::path).await {
                 Ok(path) => path,
@@ -239,26 +287,35 @@ impl Server {
     }
 }
 
-/// The programs redirect both protocols as soon as the UDP socket is bound.
 fn bind() -> io::Result<Sockets> {
+    let sockets = match bind_at(SERVER) {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+            bind_at(FALLBACK).inspect(|_| take_clients(SERVER.port()))
+        }
+        bound => bound,
+    };
+    sockets.inspect(|_| take_clients(DNS_PORT))
+}
+
+/// The programs redirect both protocols as soon as the UDP socket is bound.
+fn bind_at(address: SocketAddr) -> io::Result<Sockets> {
     let bound = |kind| {
         let socket = Socket::new(Domain::IPV4, kind, None)?;
         // The loopback device may still be down.
         socket.set_freebind_v4(true)?;
         socket.set_reuse_address(kind == Type::STREAM)?;
-        socket.bind(&DnsWantedEvents::SERVER.into())?;
+        socket.bind(&address.into())?;
         io::Result::Ok(socket)
     };
     let tcp = bound(Type::STREAM)?;
     tcp.listen(BACKLOG)?;
     let udp = UdpSocket::from(bound(Type::DGRAM)?);
-    take_clients();
     Ok((udp, tcp.into()))
 }
 
 /// A socket stays with the resolver that it was connected to, and nginx keeps its own until it fails.
-fn take_clients() {
-    let dockers = SocketAddr::new(DnsWantedEvents::SERVER.ip(), DNS_PORT);
+fn take_clients(port: u16) {
+    let dockers = SocketAddr::new(SERVER.ip(), port);
     if let Err(error) = SocketDiagnosis::open().and_then(|mut it| it.end_udp_to(dockers)) {
         warn!(
             error = chain(&error),

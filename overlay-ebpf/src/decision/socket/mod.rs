@@ -8,7 +8,7 @@ use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
     flow::FRONT_IPV6,
-    node::{self, DNS_IPV4, DNS_IPV6, DNS_PORT, LOOPBACK_DNS_PORT},
+    node::{self, DNS_IPV4, DNS_IPV6, DNS_PORT},
     service::{
         Backend, EVERY_IPV4, EVERY_IPV6, PORT_BY_CLIENT, PORT_HOST, PORT_RESTRICTED, Port, PortKey,
         Ring, VIP_BY_CLIENT, Vip, client_hash, wildcard_for,
@@ -154,9 +154,9 @@ fn dns(tables: &impl Tables, request: &Request) -> Decision {
 /// Queries stay on the container's loopback device if the agent listens there. Otherwise they leave the container, if its
 /// firewall and routes let them.
 #[inline(always)]
-pub fn to_dns(is_agent_inside: bool) -> Redirect {
-    let (address, port) = if is_agent_inside {
-        (ENGINE_DNS, LOOPBACK_DNS_PORT.to_be_bytes())
+pub fn to_dns(port_inside: Option<u16>) -> Redirect {
+    let (address, port) = if let Some(port) = port_inside {
+        (ENGINE_DNS, port.to_be_bytes())
     } else {
         (NODE_DNS, DNS_PORT)
     };

@@ -249,9 +249,9 @@ fn dns_is_redirected_to_the_node_if_there_is_a_gateway() {
 
     let open = decide(&world, &namespace(&[BLUE]), &dns_query);
     assert_eq!(open, Decision::Dns);
-    let server = |is_agent_inside| redirected(Decision::Redirect(to_dns(is_agent_inside)));
-    assert_eq!(server(false), (NODE_DNS, DNS_PORT));
-    assert_eq!(server(true), (dns_query.address, 47_053_u16.to_be_bytes()));
+    let server = |port_inside| redirected(Decision::Redirect(to_dns(port_inside)));
+    assert_eq!(server(None), (NODE_DNS, DNS_PORT));
+    assert_eq!(server(Some(253)), (dns_query.address, [0, 253]));
 
     let other_port = request(dns_query.address, PORT, 0);
     assert_eq!(

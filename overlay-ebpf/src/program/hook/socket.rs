@@ -6,7 +6,7 @@ use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
     marks::RESERVATION_MARK,
-    node::{ENGINE_DNS, LOOPBACK_DNS_PORT},
+    node::{ENGINE_DNS, FALLBACK_DNS_PORT, LOOPBACK_DNS_PORT},
     reason::Reason,
     service::{Backend, Port, PortKey, Ring, Vip},
     socket::{
@@ -128,16 +128,15 @@ fn redirect(
             return context::refuse(CONNECTION_REFUSED);
         }
         Decision::Dns => {
-            // The agent opens its TCP socket first.
-            let is_agent_inside = sock.has_udp_server(ENGINE_DNS, LOOPBACK_DNS_PORT);
-            if !is_agent_inside {
+            let port = agents_port(sock);
+            if port.is_none() {
                 // Docker's resolver answers while the agent is down.
                 if namespace.flags & NAMESPACE_DOCKER != 0 && !map::socket::is_dns_awaited() {
                     return ALLOW;
                 }
                 map::socket::note_dns_wanted(cookie);
             }
-            to_dns(is_agent_inside)
+            to_dns(port)
         }
         Decision::Redirect(redirect) => redirect,
     };
@@ -146,6 +145,17 @@ fn redirect(
         sock.set(redirect.address, redirect.port);
     }
     ALLOW
+}
+
+/// Where the agent listens in this container. It opens its TCP socket first. If it has the fallback port, the usual one is
+/// somebody else's.
+#[inline(always)]
+fn agents_port(sock: &Sock) -> Option<u16> {
+    if sock.has_udp_server(ENGINE_DNS, FALLBACK_DNS_PORT) {
+        return Some(FALLBACK_DNS_PORT);
+    }
+    sock.has_udp_server(ENGINE_DNS, LOOPBACK_DNS_PORT)
+        .then_some(LOOPBACK_DNS_PORT)
 }
 
 /// Without the original destination, the process would see an address that it does not know.

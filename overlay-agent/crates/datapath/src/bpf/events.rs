@@ -12,7 +12,7 @@ use nix::time::{ClockId, clock_gettime};
 use overlay_common::{
     abi::map,
     event::{Event, Hook},
-    node::{ENGINE_DNS, LOOPBACK_DNS_PORT},
+    node::{ENGINE_DNS, FALLBACK_DNS_PORT, LOOPBACK_DNS_PORT},
     reason::Reason,
 };
 use overlay_files::FileError;
@@ -138,6 +138,9 @@ impl DnsWantedEvents {
         IpAddr::V4(Ipv4Addr::from_octets(ENGINE_DNS)),
         LOOPBACK_DNS_PORT,
     );
+
+    /// For a namespace in which [`Self::SERVER`] is taken. The programs look here first.
+    pub const FALLBACK: SocketAddr = SocketAddr::new(Self::SERVER.ip(), FALLBACK_DNS_PORT);
 
     /// Opens the pinned ring buffer.
     ///
