@@ -16,6 +16,18 @@ impl Scene {
             host,
             &format!("docker swarm init --force-new-cluster --advertise-addr {address}"),
         );
+        if self.has_lost_its_swarm(host) {
+            println!("note: dockerd refuses swarm networks of every driver until it restarts");
+            self.sh(host, "systemctl restart docker");
+        }
+    }
+
+    /// `--force-new-cluster` stops dockerd's node and starts another. If libnetwork handles the stop after the start, it forgets
+    /// the swarm for good. That also happens on hosts without the package.
+    fn has_lost_its_swarm(&self, host: usize) -> bool {
+        // A healthy manager refuses the name, so nothing is created.
+        let create = "! docker network create --driver bridge --scope swarm 'no name' 2>&1";
+        self.sh(host, create).contains("when swarm is not active")
     }
 
     pub(crate) fn back_up(&self, host: usize) {
