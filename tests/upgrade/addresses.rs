@@ -17,8 +17,15 @@ use overlay_tests::{
 fn a_host_keeps_its_addresses_until_it_changes_over() {
     let former = Binaries::former().expect("the earlier release");
     let session = Session::for_test().expect("a session");
-    let mut swarm =
-        Swarm::besides(session, Wiring::default(), &["a", "x"], 1, &former, "").expect("a swarm");
+    // Later releases record this setting, so the host is like one that they have upgraded.
+    let setting = if former.precede(5).expect("a version") {
+        ""
+    } else {
+        "outside: {legacy_addresses: true}\n"
+    };
+    let mut swarm = Swarm::besides(session, Wiring::default(), &["a", "x"], 1, &former, setting)
+        .expect("a swarm");
+    swarm[0].write_swarm_config("").expect("the defaults");
     let [host, outside] = [0, 1].map(|place| swarm[place].namespace().clone());
     let [own, other] = [0, 1].map(|place| swarm[place].machine().address());
     host.ip(&[

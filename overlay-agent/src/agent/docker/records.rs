@@ -337,6 +337,7 @@ mod tests {
             "tests/format-1-0ec6b298",
             "tests/format-1-132201e9",
             "tests/format-1-04bf3d4a",
+            "tests/format-1-32a1cb62",
         ] {
             let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
 
@@ -355,7 +356,11 @@ mod tests {
 
     #[test]
     fn the_endpoints_since_132201e9_keep_their_rules() {
-        for directory in ["tests/format-1-132201e9", "tests/format-1-04bf3d4a"] {
+        for directory in [
+            "tests/format-1-132201e9",
+            "tests/format-1-04bf3d4a",
+            "tests/format-1-32a1cb62",
+        ] {
             let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
 
             let found = crate::owner::Store::open(&data).unwrap().load().unwrap();
@@ -365,6 +370,13 @@ mod tests {
             assert!(router.is_unchecked);
             assert_eq!(router.policy.rules.allow_to.as_deref(), Some("web:80"));
         }
+    }
+
+    #[test]
+    fn a_host_that_began_with_32a1cb62_keeps_dockers_addresses() {
+        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-32a1cb62");
+
+        assert!(!crate::owner::Store::has_legacy_addresses(&data).unwrap());
     }
 
     #[test]

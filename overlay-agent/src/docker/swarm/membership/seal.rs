@@ -169,20 +169,23 @@ mod tests {
     }
 
     #[test]
-    fn the_record_of_04bf3d4a_opens_with_dockers_token_and_no_other() {
-        let stored = include_str!("../../../../tests/format-1-04bf3d4a/record.json");
-        let token = include_str!("../../../../tests/format-1-04bf3d4a/docker-token");
-        let stored: Pairs = serde_json::from_str(stored).unwrap();
-        assert_eq!(keys("new", "other").open(&stored).1, Seal::Unreadable);
+    fn the_records_since_04bf3d4a_open_with_dockers_token_and_no_other() {
+        for commit in ["04bf3d4a", "32a1cb62"] {
+            let directory = format!("{}/tests/format-1-{commit}", env!("CARGO_MANIFEST_DIR"));
+            let [stored, token] = &["record.json", "docker-token"]
+                .map(|name| std::fs::read_to_string(format!("{directory}/{name}")).unwrap());
+            let stored: Pairs = serde_json::from_str(stored).unwrap();
+            assert_eq!(keys("new", "other").open(&stored).1, Seal::Unreadable);
 
-        let (labels, seal) = keys("new", token.trim()).open(&stored);
+            let (labels, seal) = keys("new", token.trim()).open(&stored);
 
-        assert_eq!(seal, Seal::Due);
-        assert!(labels[TOKEN].starts_with("SWMTKN-"));
-        let record = Record::read(&labels);
-        let copy = Backup::from_text(record.copy.as_ref().unwrap()).unwrap();
-        assert_eq!((copy.about.index, copy.counts()), (record.index, [2, 3, 3]));
-        assert!(record.followed.is_some());
+            assert_eq!(seal, Seal::Due);
+            assert!(labels[TOKEN].starts_with("SWMTKN-"));
+            let record = Record::read(&labels);
+            let copy = Backup::from_text(record.copy.as_ref().unwrap()).unwrap();
+            assert_eq!((copy.about.index, copy.counts()), (record.index, [2, 3, 3]));
+            assert!(record.followed.is_some());
+        }
     }
 
     #[test]

@@ -40,6 +40,11 @@ const RELEASES: &[Release] = &[
         commit: "04bf3d4a",
         unlock_key: "SWMKEY-1-93HqeIclfzgB8Ve010Tx2e7v3KMPcNaOWUHpbqD/WBo",
     },
+    Release {
+        version: "0.5.0",
+        commit: "32a1cb62",
+        unlock_key: "SWMKEY-1-V2lyMQupEh7Yxeq0ZdWTZzyzZh8lnwnurO4uUfAlFjM",
+    },
 ];
 
 fn fixture(release: &Release, name: &str) -> PathBuf {
