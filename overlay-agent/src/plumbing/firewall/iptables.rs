@@ -62,6 +62,7 @@ impl Filter {
             drops: listing.contains("-P FORWARD DROP"),
             user: rules(DOCKER_USER),
             isolation: rules(ISOLATION[0]),
+            has_second_stage: rules(ISOLATION[1]).is_some(),
             own: own.into_iter().flatten().collect(),
         };
         let bridge = |rule: &String| Some(rule.strip_prefix("-o ")?.split(' ').next()?.to_owned());

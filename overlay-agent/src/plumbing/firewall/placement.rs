@@ -31,6 +31,8 @@ pub(super) struct Chains {
     pub(super) drops: bool,
     pub(super) user: Option<Vec<String>>,
     pub(super) isolation: Option<Vec<String>>,
+    /// Whether the second chain of [`ISOLATION`] exists. The first start of Docker 29 after Docker 26 removes only that one.
+    pub(super) has_second_stage: bool,
     pub(super) own: BTreeMap<&'static str, Vec<String>>,
 }
 
@@ -51,6 +53,7 @@ impl Chains {
 
     pub(super) fn with_ours(&self, has_docker_run: bool) -> Self {
         let mut wanted = self.without_ours();
+        let isolates = self.isolation.is_some() && self.has_second_stage;
         let end = wanted
             .end()
             .filter(|_| !self.is_administrators(has_docker_run));
@@ -68,17 +71,20 @@ impl Chains {
                 wanted.own.insert(OWN_KNOWN, vec![known.to_owned()]);
             }
             // Docker flushes the first chain when it starts. This keeps unpublished ports closed until the agent follows.
-            let isolated = (wanted.isolation.iter()).map(|_| format!("-j {}", ISOLATION[1]));
+            let isolated = isolates.then(|| format!("-j {}", ISOLATION[1]));
             wanted.own.insert(
                 OWN_CHAIN,
-                isolated.chain(["-j ACCEPT".to_owned()]).collect(),
+                isolated
+                    .into_iter()
+                    .chain(["-j ACCEPT".to_owned()])
+                    .collect(),
             );
         }
         // Bans are loaded at the boot, but only dockerd adds the jump to them.
         if wanted.user.is_some() && !wanted.forward.contains(&format!("-j {DOCKER_USER}")) {
             wanted.forward.splice(0..0, jumps(DOCKER_USER));
         }
-        if let Some(rules) = &mut wanted.isolation {
+        if isolates && let Some(rules) = &mut wanted.isolation {
             let end = rules.iter().position(|rule| rule == "-j RETURN");
             rules.insert(end.unwrap_or(rules.len()), isolation());
             // Published ports stay open at the host's addresses, where Docker's own containers reach them through its proxy.
@@ -235,6 +241,27 @@ mod tests {
         );
         assert_eq!(place(&["-i docker0 -j ACCEPT"], true, true), None);
         assert_eq!(place(&["-j FORWARD_ZONES"], false, true), Some(0));
+    }
+
+    #[test]
+    fn no_rule_names_a_chain_of_dockers_that_is_missing() {
+        for present in 0..8 {
+            let [has_user, has_first, has_second_stage] = [1, 2, 4].map(|bit| present & bit != 0);
+            let present = Chains {
+                user: has_user.then(Vec::new),
+                isolation: has_first.then(Vec::new),
+                has_second_stage,
+                ..chains(&["-j DOCKER-FORWARD"], true)
+            };
+
+            let commands = present.changes(&present.with_ours(true)).join("\n");
+
+            assert!(commands.contains("-A OVERLAY-FORWARD -j ACCEPT"));
+            assert_eq!(commands.contains(DOCKER_USER), has_user);
+            for chain in ISOLATION {
+                assert_eq!(commands.contains(chain), has_first && has_second_stage);
+            }
+        }
     }
 
     #[test]
