@@ -148,6 +148,8 @@ pub const PORT_ENCRYPTED: u16 = 4;
 pub const PORT_RESTRICTED: u16 = 8;
 /// [`Port::flags`]: [`client_hash`] chooses the backend.
 pub const PORT_BY_CLIENT: u16 = 16;
+/// [`Port::flags`]: Docker's routing mesh publishes it too, so dockerd must be able to bind it.
+pub const PORT_OF_DOCKER: u16 = 32;
 
 /// [`Vip::flags`]: [`client_hash`] chooses the backend.
 pub const VIP_BY_CLIENT: u32 = 1;

@@ -108,6 +108,7 @@ fn set_up(
         .map_err(ApiError::bad_request)?;
     owner.check_unique(request, namespace)?;
 
+    owner.settle_pools();
     let allocation = owner.allocate(&request.network, &request.addresses, request.mac)?;
     let addresses: Vec<_> = allocation.chosen.addresses().collect();
     let ports = request.options.ports.iter().cloned().map(Into::into);

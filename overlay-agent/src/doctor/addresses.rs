@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use overlay_api::{advice::restart_agent, types::Check};
 use overlay_kernel::netlink::Socket;
-use overlay_model::{HostPort, PortKey};
+use overlay_model::{HostPort, PortKey, TransitPools, upper_transit_pool};
 
 use super::{fail, ok, some_of, warn};
 use crate::{
@@ -44,9 +45,16 @@ pub(super) fn transit(shared: &Shared) -> Option<Check> {
         ));
     }
     let mut socket = Socket::open().ok()?;
-    let (name, subnet) = BRIDGES
-        .into_iter()
-        .find_map(|name| Some((name, bridge(&mut socket, name).ok()??.trunc())))?;
+    let bridges: Vec<_> = (BRIDGES.into_iter())
+        .filter_map(|name| Some((name, bridge(&mut socket, name).ok()??.trunc())))
+        .collect();
+    let (name, subnet) = *bridges.first()?;
+    if pools.docker_range.is_some()
+        && shared.settings.outside.pools.is_none()
+        && !bridges.iter().any(|(_, subnet)| subnet.contains(&pool))
+    {
+        return Some(taken_from_address_pools(pool, pools));
+    }
     let missed = format!(
         "rules and lists for {subnet} ({name}) do not apply to the containers of this driver, which have {pool}"
     );
@@ -78,17 +86,41 @@ pub(super) fn transit(shared: &Shared) -> Option<Check> {
         )
     } else if shared.settings.outside.pools.is_some() {
         ok(NAME, format!("{missed} (outside.transit_pools)"))
-    } else {
+    } else if upper_transit_pool(subnet).is_some() {
         warn(
             NAME,
             format!(
-                "the subnet of {name} is too small for transit addresses, or other routes lead into it, so {missed}"
+                "{name} did not exist when the first container was attached, or other routes led into its subnet, so {missed}"
             ),
+            format!(
+                "name {pool} in them, too; or remove such routes, stop all containers of this driver on this host, and start them again"
+            ),
+        )
+    } else {
+        warn(
+            NAME,
+            format!("the subnet of {name} is too small for transit addresses, so {missed}"),
             format!(
                 "name {pool} in them, too; or set outside.transit_pools to an unused part of {subnet}, with an address for each endpoint"
             ),
         )
     })
+}
+
+fn taken_from_address_pools(pool: IpNet, pools: TransitPools) -> Check {
+    let free = TransitPools::usual().ipv4.into_iter().chain(pools.ipv6);
+    let free: Vec<String> = free.map(|it| format!("\"{it}\"")).collect();
+    fail(
+        NAME,
+        format!(
+            "release 0.5.0 took the transit pool {pool} from Docker's default-address-pools, so this host cannot communicate with other machines in that range"
+        ),
+        format!(
+            "reboot the host; or set `outside.transit_pools: [{}]`, then {}, which ends this node's connections with the outside and at published ports. If no machine uses {pool}, name it in that setting instead",
+            free.join(", "),
+            restart_agent()
+        ),
+    )
 }
 
 /// Docker serves IPv6 clients of IPv4 containers with a proxy process.

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use super::{KernelReconciler, Owner, edge::FORWARDING};
 use crate::{
     clock::unix_time,
-    plumbing::{legacy::Record, lro},
+    plumbing::{PoolUsers, firewall::has_docker_run, legacy::Record, lro},
     problems::{Kind, Problem, RETRYING},
 };
 
@@ -146,13 +146,26 @@ impl Owner {
         Ok(repairs)
     }
 
+    /// The pools stay once they have an endpoint. So before the first one, they follow a bridge of Docker's even if its notification is
+    /// still under way.
+    pub(crate) fn settle_pools(&mut self) {
+        let is_unused = self.shared.directory().len() == 0;
+        if is_unused && has_docker_run() {
+            self.refresh();
+        }
+    }
+
     /// Assigns new transit addresses to endpoints if their pool has moved, and keeps the
     /// pools reachable.
     fn follow_routes(&mut self) -> Result<(), OperationError> {
+        let users = PoolUsers {
+            has_endpoints: self.shared.directory().len() != 0,
+            has_ports: !self.reconciler.forwarded().ports.is_empty(),
+        };
         let relocated = self
             .reconciler
             .plumbing()
-            .relocate_pools()
+            .relocate_pools(users)
             .map_err(|error| {
                 OperationError::new(
                     "check",

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     plumbing::{
-        DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay,
+        DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay, PoolUsers,
         boot::{AWAITS_DOCKER, has_data_plane},
         legacy, local_ports, lro, neighbour_limit, open_dns_namespace,
     },
@@ -54,22 +54,39 @@ pub(crate) fn start(
     lro::disable();
     let mut plumbing = KernelPlumbing::open(settings.port, &settings.run_dir)?;
     plumbing.set_interface_kind(settings.interfaces);
-    if settings.dns.enabled {
-        plumbing.reserve_dns_port(settings.dns.port);
-    }
     if let Cluster::Swarm(swarm) = &settings.cluster {
         plumbing.reserve_gossip_port(swarm.gossip_port);
     }
     let mut pools = TransitPools::default();
     let mut dns_namespace = None;
     let is_first = !plumbing.has_tunnel()? && !is_mounted(&settings.run_dir);
-    let are_legacy = keeps_legacy_addresses(&settings)?;
+    let were_legacy = Store::has_legacy_addresses(&settings.data_dir)?;
+    let are_legacy = keeps_legacy_addresses(&settings, were_legacy)?;
     if settings.outside.enabled {
-        pools = plumbing.enable_gateway(settings.outside.pools, are_legacy, plan.desired.this)?;
+        let mut services = plan
+            .services
+            .iter()
+            .filter_map(|(_, service)| service.as_ref());
+        let users = PoolUsers {
+            // Whoever changes the setting wants the endpoints to move.
+            has_endpoints: are_legacy == were_legacy && !plumbing.host_ends()?.is_empty(),
+            has_ports: services.any(|service| !service.ports.is_empty()),
+        };
+        pools = plumbing.enable_gateway(
+            settings.outside.pools,
+            are_legacy,
+            plan.desired.this,
+            users,
+        )?;
         dns_namespace = dns_namespace_for(&settings.dns);
     }
     if let Some(namespace) = &dns_namespace {
         plumbing.use_dns_namespace(Arc::clone(namespace));
+    }
+    if settings.dns.enabled {
+        let mut addresses = settings.dns.addresses.iter();
+        let is_inside = dns_namespace.is_some() && addresses.all(|it| DNS_ADDRESSES.contains(it));
+        plumbing.reserve_dns_port(settings.dns.port, !is_inside);
     }
     let (run_dir, data_dir) = (settings.run_dir.clone(), settings.data_dir.clone());
     let outside = (pools, dns_namespace);
@@ -84,8 +101,7 @@ pub(crate) fn start(
 }
 
 /// Only the setting takes these addresses from a host, or changes those of running containers.
-fn keeps_legacy_addresses(settings: &Settings) -> Result<bool, DataPlaneError> {
-    let had = Store::has_legacy_addresses(&settings.data_dir)?;
+fn keeps_legacy_addresses(settings: &Settings, had: bool) -> Result<bool, DataPlaneError> {
     let keeps = (settings.outside.legacy_addresses)
         .unwrap_or_else(|| had || !has_data_plane() && !legacy::rules().is_empty());
     if keeps != had {

@@ -1,4 +1,4 @@
-//! The IPv4 ranges that this host has given to Docker. A transit pool in one of them hides no neighbour.
+//! The IPv4 ranges that this host has given to Docker.
 
 use std::{fs, net::IpAddr};
 
@@ -15,8 +15,11 @@ const SETTINGS: &str = "/etc/docker/daemon.json";
 pub(super) struct DockerRanges {
     /// The host's address on the first bridge.
     pub(super) host: Option<IpAddr>,
-    /// The best first.
-    pub(super) ranges: Vec<IpNet>,
+    /// The subnets of the bridges, the best first. Only a transit pool in one of them is known to hide no neighbour.
+    pub(super) subnets: Vec<IpNet>,
+    /// `default-address-pools`, which may overlap the host's real networks. They are only read to recognise a transit pool that
+    /// 0.5.0 or the administrator has put there.
+    pub(super) address_pools: Vec<IpNet>,
 }
 
 impl DockerRanges {
@@ -35,13 +38,13 @@ impl DockerRanges {
         let pools = settings["default-address-pools"]
             .as_array()
             .into_iter()
-            .flatten()
-            .rev();
+            .flatten();
         let pools = pools.filter_map(|pool| pool["base"].as_str()?.parse().ok().map(IpNet::V4));
-        let ranges = gateway.into_iter().chain(whole).chain(pools);
+        let subnets = gateway.into_iter().chain(whole);
         Self {
             host: gateway.or(default).map(|it| it.addr()),
-            ranges: ranges.map(|it| it.trunc()).collect(),
+            subnets: subnets.map(|it| it.trunc()).collect(),
+            address_pools: pools.map(|it| it.trunc()).collect(),
         }
     }
 }
@@ -69,14 +72,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bridges_come_before_dockers_pools() {
+    fn only_whole_subnets_of_bridges_count() {
         let bridges = ["10.9.1.1/24", "172.17.0.1/16"].map(|it| it.parse().ok());
-        let of = |settings| format!("{:?}", DockerRanges::new(bridges, &settings).ranges);
+        let of = |settings| format!("{:?}", DockerRanges::new(bridges, &settings).subnets);
         let pools = json!([{"base": "10.9.0.0/16", "size": 24}, {"base": "fd00::/48", "size": 64}]);
 
         assert_eq!(
             of(json!({"default-address-pools": pools})),
-            "[10.9.1.0/24, 172.17.0.0/16, 10.9.0.0/16]"
+            "[10.9.1.0/24, 172.17.0.0/16]"
         );
         assert_eq!(
             of(json!({"fixed-cidr": "172.17.200.0/24"})),

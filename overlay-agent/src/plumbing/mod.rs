@@ -12,6 +12,7 @@ pub(crate) mod forwarding;
 mod gateway;
 pub(crate) mod groups;
 mod headroom;
+pub(crate) mod helper;
 mod hops;
 pub(crate) mod legacy;
 mod local_ports;
@@ -63,7 +64,7 @@ use overlay_model::{
 };
 pub(crate) use pair::{InterfaceConfig, Pair, PairSpec};
 use pools::Pools;
-pub(crate) use pools::{Overlap, overlap, routes_into};
+pub(crate) use pools::{Overlap, PoolUsers, overlap, routes_into};
 pub(crate) use reserve::MAX_SOCKETS;
 use reserve::{ReserveError, Reserved};
 pub(crate) use rules::TABLE as RULES_TABLE;
@@ -126,8 +127,9 @@ impl KernelPlumbing {
         };
     }
 
-    pub(crate) fn reserve_dns_port(&mut self, port: u16) {
+    pub(crate) fn reserve_dns_port(&mut self, port: u16, is_on_host: bool) {
         self.reserved.dns_port = Some(port);
+        self.reserved.is_dns_on_host = is_on_host;
     }
 
     /// Keeps masquerading from using the gossip's UDP port.
@@ -145,7 +147,7 @@ impl KernelPlumbing {
         self.reserved.reserve_local_ports();
     }
 
-    /// Treats these ports as reserved even though Docker's swarm listens on them.
+    /// Publishes these ports of Docker's services even if a process listens on them.
     pub(crate) fn share_ports_with_docker(&mut self, ports: BTreeSet<(Protocol, u16)>) {
         self.reserved.shared_with_docker = ports;
     }
@@ -157,13 +159,14 @@ impl KernelPlumbing {
         configured: Option<TransitPools>,
         are_legacy: bool,
         this: IpAddr,
+        users: PoolUsers,
     ) -> Result<TransitPools, netlink::Error> {
         self.gateway.pools = Some(Pools::find(&mut self.socket, configured));
         self.gateway.rules.this = this;
         if are_legacy {
             self.use_legacy_addresses();
         }
-        Ok(self.relocate_pools()?.unwrap_or_default())
+        Ok(self.relocate_pools(users)?.unwrap_or_default())
     }
 
     /// Whether the forward rules that were read last name the addresses of 0.4.0.
@@ -180,12 +183,15 @@ impl KernelPlumbing {
 
     /// Adapts the pools to Docker's bridges and to the host's routes. Returns the pools, or `None` if
     /// the gateway is disabled.
-    pub(crate) fn relocate_pools(&mut self) -> Result<Option<TransitPools>, netlink::Error> {
+    pub(crate) fn relocate_pools(
+        &mut self,
+        users: PoolUsers,
+    ) -> Result<Option<TransitPools>, netlink::Error> {
         let Some(pools) = &mut self.gateway.pools else {
             return Ok(None);
         };
         let before = pools.current;
-        pools.relocate(&mut self.socket)?;
+        pools.relocate(&mut self.socket, users)?;
         self.gateway.is_clean &= pools.current == before;
         Ok(Some(pools.current))
     }
@@ -348,6 +354,10 @@ impl Plumbing for KernelPlumbing {
             };
             OperationError::new("publish", key, kind, error)
         })
+    }
+
+    fn leave_port_to_docker(&mut self, key: &PortKey) {
+        self.reserved.leave_to_docker(key);
     }
 
     fn release_port(&mut self, key: &PortKey) {

@@ -1,4 +1,4 @@
-//! The transit address pools: the configured ones, a part of a range of Docker's, or ranges that nothing else on this host uses.
+//! The transit address pools: the configured ones, a part of the subnet of a bridge of Docker's, or ranges that nothing else on this host uses.
 
 use ipnet::IpNet;
 use overlay_kernel::netlink::{Error, Link, ListedRoute, Socket};
@@ -21,6 +21,14 @@ pub(super) struct Pools {
     pub(super) current: TransitPools,
     /// Whether the user configured them.
     pub(super) are_fixed: bool,
+}
+
+/// Whose connections would end if the pools moved.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PoolUsers {
+    pub(crate) has_endpoints: bool,
+    /// The clients of the routing mesh are translated to the first address of the pool.
+    pub(crate) has_ports: bool,
 }
 
 /// A pool and a host route that conflicts with it.
@@ -56,7 +64,7 @@ impl Pools {
         }
     }
 
-    fn follow_docker(&mut self, socket: &mut Socket) -> Result<(), Error> {
+    fn follow_docker(&mut self, socket: &mut Socket, users: PoolUsers) -> Result<(), Error> {
         let pools = &mut self.current;
         let Some(present) = pools.ipv4 else {
             return Ok(());
@@ -70,27 +78,29 @@ impl Pools {
         if self.are_fixed {
             let has_room =
                 |range: &IpNet| range.contains(&present) && range.network() != present.network();
-            pools.docker_range = docker.ranges.into_iter().find(has_room);
+            let mut ranges = docker.subnets.into_iter().chain(docker.address_pools);
+            pools.docker_range = ranges.find(has_room);
             return Ok(());
         }
-        for range in docker.ranges {
-            if let Some(pool) = upper_transit_pool(range)
-                && transit_conflict(pool, &others(socket, pool, Some(range))?.0).is_none()
-            {
-                (pools.ipv4, pools.docker_range) = (Some(pool), Some(range));
+        let was_dockers = pools.docker_range.is_some()
+            || matches!(present, IpNet::V4(it) if it.addr().is_private());
+        for (pool, range) in candidates(present, was_dockers, &docker, users) {
+            let subnet = range.filter(|it| docker.subnets.contains(it));
+            if transit_conflict(pool, &others(socket, pool, subnet)?.0).is_none() {
+                (pools.ipv4, pools.docker_range) = (Some(pool), range);
                 return Ok(());
             }
         }
         pools.docker_range = None;
-        if matches!(present, IpNet::V4(it) if it.addr().is_private()) {
+        if was_dockers {
             pools.ipv4 = TransitPools::usual().ipv4;
         }
         Ok(())
     }
 
-    /// Moves pools into a range of Docker's, and away from other routes on the host, unless the user configured them.
-    pub(super) fn relocate(&mut self, socket: &mut Socket) -> Result<(), Error> {
-        self.follow_docker(socket)?;
+    /// Moves pools away from other routes on the host, and unused ones into a subnet of Docker's, unless the user configured them.
+    pub(super) fn relocate(&mut self, socket: &mut Socket, users: PoolUsers) -> Result<(), Error> {
+        self.follow_docker(socket, users)?;
         if self.are_fixed {
             return Ok(());
         }
@@ -121,6 +131,28 @@ impl Pools {
         }
         Ok(())
     }
+}
+
+/// The IPv4 pools to try, the best first, each with the range of Docker's that it is a part of. The present pool comes first while it is in use,
+/// unless its bridge is gone: its addresses may then belong to a real network.
+fn candidates(
+    present: IpNet,
+    was_dockers: bool,
+    docker: &DockerRanges,
+    users: PoolUsers,
+) -> Vec<(IpNet, Option<IpNet>)> {
+    let upper = |range: &IpNet| Some((upper_transit_pool(*range)?, Some(*range)));
+    let find = |ranges: &[IpNet]| ranges.iter().filter_map(upper).find(|it| it.0 == present);
+    let best: Vec<_> = docker.subnets.iter().filter_map(upper).collect();
+    let kept = match (find(&docker.subnets), find(&docker.address_pools)) {
+        (Some(of_bridge), _) => users.has_endpoints.then_some(of_bridge),
+        // 0.5.0 has taken it, and `doctor` fails until it is given back.
+        (None, Some(taken)) => (users.has_endpoints || users.has_ports).then_some(taken),
+        (None, None) => {
+            (users.has_endpoints && !was_dockers && !best.is_empty()).then_some((present, None))
+        }
+    };
+    kept.into_iter().chain(best).collect()
 }
 
 /// A host route, in any table, that conflicts with a pool.
@@ -228,4 +260,45 @@ fn device(socket: &mut Socket, routes: &[ListedRoute], destination: IpNet) -> St
         .and_then(|route| route.ifindex)
         .and_then(|ifindex| socket.link_by_index(ifindex).ok());
     link.map_or_else(|| "no device".to_owned(), |link| link.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pool_in_use_stays_and_no_new_one_comes_from_dockers_address_pools() {
+        let net = |text: &str| text.parse::<IpNet>().unwrap();
+        let docker = DockerRanges {
+            host: None,
+            subnets: vec![net("172.18.0.0/16"), net("172.17.0.0/16")],
+            address_pools: vec![net("192.168.0.0/16")],
+        };
+        // Whether it stays when unused, with published ports, and with endpoints.
+        for (present, expected) in [
+            ("250.111.0.0/16", [false, false, true]),
+            ("172.17.128.0/17", [false, false, true]),
+            ("192.168.128.0/17", [false, true, true]),
+            ("172.19.128.0/17", [false; 3]),
+        ] {
+            let uses = [(false, false), (false, true), (true, false)];
+            for ((has_endpoints, has_ports), stays) in uses.into_iter().zip(expected) {
+                let users = PoolUsers {
+                    has_endpoints,
+                    has_ports,
+                };
+
+                let found = candidates(net(present), !present.starts_with("250"), &docker, users);
+
+                let pools = stays
+                    .then_some(present)
+                    .into_iter()
+                    .chain(["172.18.128.0/17", "172.17.128.0/17"]);
+                assert!(
+                    found.iter().map(|it| it.0).eq(pools.map(net)),
+                    "{present}, {users:?}: {found:?}"
+                );
+            }
+        }
+    }
 }

@@ -3,6 +3,8 @@
 //!
 //! Port ranges need no sockets, because eBPF programs at `bind` look them up in the maps. Without those programs a
 //! range needs one socket per port, which limits its length.
+//!
+//! The ports of Docker's routing mesh get neither, because dockerd binds them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +24,7 @@ use overlay_datapath::{bpf::marks::RESERVATION_MARK, control::TakenPort};
 use overlay_model::{PortKey, Protocol};
 
 use super::{
-    local_ports::LocalPorts,
+    local_ports::{LocalPorts, local_ports},
     port_users::{PortHolder, PortUsers},
 };
 
@@ -53,12 +55,16 @@ pub(super) enum ReserveError {
 pub(super) struct Reserved {
     /// The port of this agent's DNS server, which listens on its own address.
     pub(super) dns_port: Option<u16>,
-    /// Ports on which Docker's swarm may listen for the same tasks.
+    /// Whether that address is in the host's network namespace.
+    pub(super) is_dns_on_host: bool,
+    /// The ports of Docker's services. As with Docker's driver, they are published even if a process has them.
     pub(super) shared_with_docker: BTreeSet<(Protocol, u16)>,
     /// Whether programs check each `bind` of the host's processes.
     pub(super) are_binds_checked: bool,
     sockets: BTreeMap<PortKey, Option<OwnedFd>>,
     ranges: BTreeMap<PortKey, BTreeMap<u16, Option<OwnedFd>>>,
+    /// The ephemeral ports that are left to dockerd. It does not bind them while no task runs, or on a kernel without IPVS.
+    dockers: BTreeSet<PortKey>,
     local_ports: LocalPorts,
 }
 
@@ -66,10 +72,12 @@ impl Reserved {
     pub(super) fn new(run_dir: &Path) -> Self {
         Self {
             dns_port: None,
+            is_dns_on_host: true,
             shared_with_docker: BTreeSet::new(),
             are_binds_checked: false,
             sockets: BTreeMap::new(),
             ranges: BTreeMap::new(),
+            dockers: BTreeSet::new(),
             local_ports: LocalPorts::new(run_dir),
         }
     }
@@ -92,7 +100,7 @@ impl Reserved {
         }
         let mut sockets = self.ranges.remove(range).unwrap_or_default();
         if !needs_sockets {
-            let others = self.ranges.keys().chain([range]);
+            let others = self.ranges.keys().chain(&self.dockers).chain([range]);
             self.local_ports.reserve(others.map(PortKey::ports));
         }
         let users = PortUsers::read(range.protocol);
@@ -138,11 +146,13 @@ impl Reserved {
         users: &PortUsers,
         names_holder: bool,
     ) -> Result<Option<OwnedFd>, ReserveError> {
-        // The DNS server's sockets reserve the port, and no other could be bound beside them.
+        // On the host, the DNS server's sockets reserve the port, and no other could be bound beside them.
         if self.dns_port == Some(key.port) && key.address.is_unspecified() {
             return match PortUsers::other_holder(key.protocol, key.port) {
                 Some(holder) => Err(ReserveError::Taken { key: *key, holder }),
-                None => Ok(None),
+                None if self.is_dns_on_host => Ok(None),
+                // The server may be there all the same: during an upgrade, or while its namespace is not connected.
+                None => Ok(reserve(key, users, false).unwrap_or_default()),
             };
         }
         match reserve(key, users, names_holder) {
@@ -155,9 +165,20 @@ impl Reserved {
         }
     }
 
+    pub(super) fn leave_to_docker(&mut self, key: &PortKey) {
+        self.sockets.remove(key);
+        self.ranges.remove(key);
+        let (first, last) = local_ports();
+        if key.port <= last && first <= *key.ports().end() {
+            self.dockers.insert(*key);
+            self.reserve_local_ports();
+        }
+    }
+
     pub(super) fn release(&mut self, key: &PortKey) {
         self.sockets.remove(key);
-        if self.ranges.remove(key).is_some() {
+        let was_dockers = self.dockers.remove(key);
+        if self.ranges.remove(key).is_some() || was_dockers {
             self.reserve_local_ports();
         }
     }
@@ -165,7 +186,7 @@ impl Reserved {
     /// Syncs the sysctl with the current ranges, dropping those of a previous agent.
     pub(super) fn reserve_local_ports(&mut self) {
         self.local_ports
-            .reserve(self.ranges.keys().map(PortKey::ports));
+            .reserve(self.ranges.keys().chain(&self.dockers).map(PortKey::ports));
     }
 }
 

@@ -53,11 +53,12 @@ fn seen_by(server: &Namespace, client: &Namespace, to: (IpAddr, u16)) -> IpAddr 
 #[test]
 fn transit_addresses_follow_dockers_bridges() {
     let scene = Scene::new();
-    let one = scene.container(
-        "one",
-        BLUE,
-        &["-p", "8080:80", "-p", "8080:80/udp", "-p", "8443:443"],
-    );
+    let ports = ["-p", "8080:80", "-p", "8080:80/udp", "-p", "8443:443"];
+    let one = scene.container("one", BLUE, &ports);
+    let attach_again = || {
+        one.detach(&scene.host, BLUE).expect("detached");
+        one.attach(&scene.host, BLUE, &ports).expect("attached");
+    };
     let (host, inside) = (scene.host.namespace(), one.namespace());
     let expect = |transit: &str, own: &str| {
         let is_routed = || {
@@ -82,18 +83,95 @@ fn transit_addresses_follow_dockers_bridges() {
     expect("250.111.0.1", GATEWAYS[0]);
 
     scene.add_bridge("docker0", "172.17.0.1/16");
+    expect("250.111.0.1", "172.17.0.1");
+    attach_again();
     expect("172.17.128.1", "172.17.0.1");
     scene.add_bridge("docker_gwbridge", "10.99.0.1/24");
     expect("172.17.128.1", "10.99.0.1");
     assert!(scene.doctor_says("too small"));
     scene.script("ip link delete docker_gwbridge");
     scene.add_bridge("docker_gwbridge", "172.18.0.1/16");
+    expect("172.17.128.1", "172.18.0.1");
+    assert!(scene.doctor_says("did not exist when"));
+    attach_again();
     expect("172.18.128.1", "172.18.0.1");
     assert!(!scene.doctor_says("transit"));
     assert!(!scene.script("nft list ruleset").contains("172.30.255.254"));
 
     scene.script("ip link delete docker_gwbridge; ip link delete docker0");
     expect("250.111.0.1", GATEWAYS[0]);
+}
+
+#[test]
+fn a_pool_with_endpoints_only_moves_for_a_conflict() {
+    let mut scene = Scene::idle(|config| config);
+    scene.add_bridge("docker0", "172.17.0.1/16");
+    scene.host.start_agent().expect("started");
+    let one = scene.container("one", BLUE, &[]);
+    scene.script("ip route add 172.17.200.0/24 dev eth0");
+    eventually(AGREED, "the move", || {
+        scene.transit("one")[0] == ip("250.111.0.1")
+    });
+    let listener = scene
+        .outside
+        .namespace
+        .listen("[::]:80")
+        .expect("a listener");
+    let open = Connection::open(one.namespace(), (both(&scene.outside)[0], 80), &listener)
+        .expect("a connection");
+
+    scene.script("ip route delete 172.17.200.0/24");
+    scene.add_bridge("docker_gwbridge", "172.18.0.1/16");
+    eventually(AGREED, "the bridge", || {
+        scene.script("ip address show ovgw").contains("172.18.0.1")
+    });
+    open.exchange().expect("the connection");
+    scene.host.restart_agent().expect("restarted");
+
+    open.exchange().expect("the connection");
+    assert_eq!(scene.transit("one")[0], ip("250.111.0.1"));
+}
+
+#[test]
+fn a_container_on_a_bridge_cannot_send_vxlan_in_the_hosts_name() {
+    let mut scene = Scene::idle(|config| config);
+    let bridged = Container::new(&scene.session, "bridged").expect("a namespace");
+    let inside = bridged.namespace();
+    scene.add_bridge("shop", "172.25.0.1/16");
+    scene.script(&format!(
+        "nft delete table inet theirs; sysctl net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
+        ip address add fd25::1/64 dev shop nodad; ip link add port up master shop type veth peer eth0 netns {}
+        iptables -t nat -A POSTROUTING -s 172.25.0.0/16 -j MASQUERADE; ip6tables -t nat -A POSTROUTING -s fd25::2 -o eth0 -j MASQUERADE",
+        inside.name()
+    ));
+    inside
+        .ip(&[
+            "link set eth0 up",
+            "address add 172.25.0.2/16 dev eth0",
+            "address add fd25::2/64 dev eth0 nodad",
+            "route add default via 172.25.0.1",
+            "route add default via fd25::1",
+        ])
+        .expect("addresses");
+    scene.host.start_agent().expect("started");
+
+    for peer in both(&scene.outside) {
+        let [tunnel, other] =
+            [4789, 4790].map(|port| udp(&scene.outside.namespace, any(peer, port)));
+        let send = |from, to, length| {
+            udp(inside, any(peer, from))
+                .send_to(&vec![8; length], (peer, to))
+                .expect("sent");
+        };
+        send(0, 4789, 100);
+        send(0, 4789, 4000);
+        send(4789, 4790, 100);
+        send(0, 4790, 7);
+
+        assert_eq!(other.recv(&mut [0; 100]).expect("the last one"), 7);
+        tunnel.set_nonblocking(true).expect("set");
+        assert!(tunnel.recv(&mut [0]).is_err());
+    }
 }
 
 #[test]

@@ -12,6 +12,7 @@ pub(super) const FEATURES: &[&str] = &[
     // Protection.
     "networks_with_the_same_addresses_are_isolated",
     "spoofed_packets_are_dropped",
+    "a_container_on_a_bridge_cannot_send_vxlan",
     "without_policies_nothing_of_an_encrypted_network_leaves",
     "a_change_ends_the_connections_that_it_forbids",
     "the_suggested_labels_allow",

@@ -17,6 +17,8 @@ pub struct Balanced {
     pub ports: BTreeSet<PublishedPort>,
     /// Those of them that only keep their open connections: the host gives new clients to Docker's routing mesh.
     pub yielded: BTreeSet<PublishedPort>,
+    /// Those of them that Docker's routing mesh publishes too.
+    pub dockers: BTreeSet<PublishedPort>,
     /// The network through which published ports reach the tasks.
     pub port_network: Option<Vni>,
     /// Whether the tasks' nodes answer outside clients directly (direct server return).

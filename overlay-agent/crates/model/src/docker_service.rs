@@ -24,6 +24,8 @@ pub struct DockerState {
     moving: Option<Ports>,
     /// See [`ClusterService::YIELDED`].
     yielded: Ports,
+    /// See [`ClusterService::OWN_PORTS`].
+    own_ports: Ports,
 }
 
 /// How a client finds a task.
@@ -59,6 +61,11 @@ impl DockerState {
 
     pub fn is_moving(&self) -> bool {
         self.moving.is_some()
+    }
+
+    /// Whether Docker's routing mesh may publish a port of the service, whatever the driver of its networks.
+    pub fn publishes(&self, port: &PublishedPort) -> bool {
+        self.is_of_docker && !self.own_ports.contains(&(port.published, port.protocol))
     }
 
     /// Whether a node leaves a port to Docker's routing mesh. One that knows no running task of a moving service does not
@@ -116,6 +123,10 @@ impl ClusterService {
     /// `8080/tcp,53/udp`. A range has its first port.
     pub const YIELDED: &str = "overlay.docker.yielded";
 
+    /// The label with the ports that Docker's routing mesh does not publish for any service, listed like [`Self::YIELDED`].
+    /// Managers before 0.6.0 do not set it, and then all ports count as Docker's.
+    pub const OWN_PORTS: &str = "overlay.docker.own-ports";
+
     /// The label with the tasks that Docker's managers have decided to end and that still run, separated by commas.
     pub const ENDING: &str = "overlay.docker.ending";
 
@@ -130,7 +141,7 @@ impl ClusterService {
         networks.join(";")
     }
 
-    /// The value of the labels [`Self::MOVING`] and [`Self::YIELDED`].
+    /// The value of the labels [`Self::MOVING`], [`Self::YIELDED`] and [`Self::OWN_PORTS`].
     pub fn ports_label(ports: impl Iterator<Item = PublishedPort>) -> String {
         let ports = ports.map(|port| format!("{}/{}", port.published, port.protocol));
         ports.collect::<Vec<_>>().join(",")
@@ -143,6 +154,7 @@ impl ClusterService {
             is_idle: label(Self::IDLE) == Some("true"),
             aliases: read_aliases(label(Self::ALIASES).unwrap_or_default()),
             moving: label(Self::MOVING).map(read_ports),
+            own_ports: read_ports(label(Self::OWN_PORTS).unwrap_or_default()),
             yielded: read_ports(label(Self::YIELDED).unwrap_or_default()),
         }
     }

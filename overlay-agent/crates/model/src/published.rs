@@ -199,6 +199,9 @@ pub struct PortEntry {
     /// Whether the client's address alone chooses the backend.
     #[serde(default)]
     pub is_by_client: bool,
+    /// Whether Docker's routing mesh publishes it too. dockerd binds such a port, so nothing may reserve it.
+    #[serde(default)]
+    pub is_dockers: bool,
 }
 
 impl PortEntry {

@@ -167,7 +167,7 @@ fn removed(results: impl Iterator<Item = io::Result<Option<String>>>) -> Vec<Str
 }
 
 /// Docker's bridges stay until a reboot.
-fn has_docker_run() -> bool {
+pub(crate) fn has_docker_run() -> bool {
     BRIDGES.into_iter().any(|name| if_nametoindex(name).is_ok())
 }
 

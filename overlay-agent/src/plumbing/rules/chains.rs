@@ -29,6 +29,9 @@ const FOR_GATEWAY: &str = "6f77:20";
 /// NAT skips these packets.
 pub(super) const WITHOUT_NAT: &str = "ct state invalid,untracked";
 
+/// Packets of containers on any bridge, whose source the host has replaced with its own address.
+const MASQUERADED_GUEST: &str = "meta iifkind \"bridge\" ct direction original ct status snat";
+
 /// A chain: its name, its hook if it is a base chain, and its rules.
 pub(super) type Chain = (&'static str, Option<String>, Vec<String>);
 
@@ -173,6 +176,10 @@ impl Table {
             // If the route is missing, packets for containers must not leave elsewhere.
             format!("{ip} daddr {} drop", self.inside(&[])),
             format!("{WITHOUT_NAT} iifname \"{NEAR}\" drop"),
+            // Peers would take these packets for this node's VXLAN.
+            format!("udp dport {} {MASQUERADED_GUEST} drop", self.vxlan_port),
+            // The same holds for the replies to these, which a container on another node could send from its published port.
+            format!("udp sport {} {MASQUERADED_GUEST} drop", self.vxlan_port),
         ];
         let mut destination = vec![
             format!("ct direction original {ip} daddr set ct original {ip} daddr accept"),

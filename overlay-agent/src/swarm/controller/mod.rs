@@ -493,7 +493,7 @@ impl<L: Leases> Controller<L> {
         }
     }
 
-    /// Sends the owner the published ports on which Docker's swarm listens for our services.
+    /// Sends the owner the published ports of Docker's services.
     async fn share_docker_ports(&mut self) -> Result<(), Stopping> {
         let index = self.cluster.view().index;
         if self.docker_ports.0 == index {

@@ -3,12 +3,14 @@
 //! The kernel only accepts such packets while some process has the socket. So the agent hands it to a process of its
 //! own, which lasts as long as the xfrm states do.
 
-use std::{io, net::IpAddr, os::unix::process::CommandExt as _, process::Stdio, time::Duration};
+use std::{io, net::IpAddr, time::Duration};
 
 use overlay_datapath::bpf::Features;
 use overlay_kernel::xfrm::{self, Monitor, XfrmSocket};
-use tokio::{process::Command, time::timeout};
+use tokio::time::timeout;
 use tracing::info;
+
+use crate::plumbing::helper;
 
 /// The subcommand that calls [`hold_esp_port`].
 pub const HOLD_ESP_PORT: &str = "hold-esp-port";
@@ -24,19 +26,7 @@ pub(super) fn open(local: IpAddr, features: &Features) -> io::Result<()> {
     let Some(socket) = xfrm::open_esp_port(local, features.is_at_least(GRO_IN_UDP))? else {
         return Ok(());
     };
-    // This path also works after an upgrade has replaced the file.
-    let mut command = Command::new("/proc/self/exe");
-    command.as_std_mut().arg0("overlay-agent");
-    command
-        .arg(HOLD_ESP_PORT)
-        .env_clear()
-        .current_dir("/")
-        .process_group(0);
-    let holder = command
-        .stdin(socket)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()?;
+    let holder = helper::command(HOLD_ESP_PORT).stdin(socket).spawn()?;
     info!(
         port = xfrm::ESP_PORT,
         pid = holder.id(),

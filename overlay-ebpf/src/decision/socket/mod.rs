@@ -10,8 +10,8 @@ use overlay_common::{
     flow::FRONT_IPV6,
     node::{self, DNS_IPV4, DNS_IPV6, DNS_PORT},
     service::{
-        Backend, EVERY_IPV4, EVERY_IPV6, PORT_BY_CLIENT, PORT_HOST, PORT_RESTRICTED, Port, PortKey,
-        Ring, VIP_BY_CLIENT, Vip, client_hash, wildcard_for,
+        Backend, EVERY_IPV4, EVERY_IPV6, PORT_BY_CLIENT, PORT_HOST, PORT_OF_DOCKER,
+        PORT_RESTRICTED, Port, PortKey, Ring, VIP_BY_CLIENT, Vip, client_hash, wildcard_for,
     },
     socket::{NAMESPACE_HOST, NAMESPACE_NETWORKS, Namespace},
     walk::Walk,
@@ -381,18 +381,19 @@ fn in_range<'a>(tables: &'a impl Tables, request: &Request) -> Option<&'a Port> 
     tables.port_in_range(&key)
 }
 
-/// Whether a process of the host asks for a port of a published range. Single ports are reserved by sockets. IPv6
+/// Whether a process of the host asks for a port of a range that only we publish. Single ports are reserved by sockets. IPv6
 /// sockets that ask for all addresses usually get the IPv4 ones, too.
 #[inline(always)]
 pub fn is_reserved(tables: &impl Tables, request: &Request) -> bool {
     if request.port == [0; 2] {
         return false;
     }
-    if in_range(tables, request).is_some() {
-        return true;
+    let is_ours = |port: &Port| port.flags & PORT_OF_DOCKER == 0;
+    if let Some(port) = in_range(tables, request) {
+        return is_ours(port);
     }
     let key = PortKey::single(EVERY_IPV4, request.protocol, request.port);
-    is_same(&request.address, &EVERY_IPV6) && tables.port_in_range(&key).is_some()
+    is_same(&request.address, &EVERY_IPV6) && tables.port_in_range(&key).is_some_and(is_ours)
 }
 
 /// 127.0.0.0/8 or `::1`.

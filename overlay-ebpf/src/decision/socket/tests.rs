@@ -432,6 +432,11 @@ fn a_port_of_a_range_leads_to_its_own_port() {
         ..asked(9000)
     };
     assert!(is_reserved(&world, &all));
+
+    for port in world.ports.values_mut() {
+        port.flags |= PORT_OF_DOCKER;
+    }
+    assert!(!is_reserved(&world, &asked(9000)) && !is_reserved(&world, &all));
 }
 
 #[test]

@@ -12,3 +12,9 @@ pub fn await_dns_server(pins: &Pins, seconds: u32) -> Result<(), Error> {
     let until = now()?.saturating_add(seconds);
     awaited.set(0, until, 0).map_err(failed(map::DNS_AWAITED))
 }
+
+/// Whether the time of [`await_dns_server`] is still running.
+pub fn is_dns_server_awaited(pins: &Pins) -> Result<bool, Error> {
+    let awaited: Array<MapData, u32> = open(pins, map::DNS_AWAITED)?;
+    Ok(now()? < awaited.get(&0, 0).map_err(failed(map::DNS_AWAITED))?)
+}

@@ -33,7 +33,7 @@ mod uninstall;
 
 pub use cache::clear_cache;
 pub use counters::{Counters, MapUse, Total, map_uses};
-pub use dns::await_dns_server;
+pub use dns::{await_dns_server, is_dns_server_awaited};
 pub use error::Error;
 pub use events::{DnsWantedEvents, DropEvent, DropEvents, MembershipEvents};
 pub use features::{AttachMode, Features, Missing, SocketHooks};

@@ -259,6 +259,7 @@ fn published(is_host: bool) -> PortEntry {
         is_encrypted: !is_host,
         is_restricted: false,
         is_by_client: !is_host,
+        is_dockers: !is_host,
     }
 }
 

@@ -356,6 +356,10 @@ pub trait Plumbing {
     /// free, and returns the ports that others have.
     fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, OperationError>;
 
+    /// Lets dockerd bind a port or a range that is published, and only keeps it out of the ephemeral ports. [`Self::release_port`] ends
+    /// that.
+    fn leave_port_to_docker(&mut self, key: &PortKey);
+
     fn release_port(&mut self, key: &PortKey);
 
     /// Makes sure that the collect-metadata vxlan device is there and up; returns its index and what

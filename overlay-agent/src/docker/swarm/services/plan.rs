@@ -235,6 +235,7 @@ impl Survey {
         let mut subjects = networks.values().map(|it| Subject::of_network(it));
         let has_rules = !rules.is_empty() || subjects.any(|it| it.has_lists());
         labels.extend(self.move_labels(service, &ports, has_rules, view));
+        labels.extend(self.own_ports(&asked));
         labels.extend(
             service
                 .labels
@@ -248,8 +249,12 @@ impl Survey {
         let labelled: Vec<&str> = labelled
             .chain(with_rules.map(|it| -> &str { it.key() }))
             .collect();
-        let of_moves = [ClusterService::MOVING, ClusterService::YIELDED].map(str::to_owned);
-        let mut removed_labels = BTreeSet::from(of_moves);
+        let optional = [
+            ClusterService::MOVING,
+            ClusterService::YIELDED,
+            ClusterService::OWN_PORTS,
+        ];
+        let mut removed_labels = BTreeSet::from(optional.map(str::to_owned));
         removed_labels.retain(|label| !labels.contains_key(label));
         for option in known.into_iter().flat_map(|known| known.listed(LABELLED)) {
             match option {
@@ -281,6 +286,15 @@ impl Survey {
             removed_labels,
             options: asked.options,
         })
+    }
+
+    /// The label with the ports that nodes may reserve, if there are any.
+    fn own_ports(&self, asked: &Labels) -> Option<(String, String)> {
+        let dockers = self.services.objects.iter().flat_map(|it| &it.ports);
+        let labelled = asked.ports.iter().flatten().map(|port| port.at(0));
+        let own = labelled.filter(|port| !dockers.clone().any(|it| it.at(0).meets(port)));
+        let label = ClusterService::ports_label(own);
+        (!label.is_empty()).then(|| (ClusterService::OWN_PORTS.to_owned(), label))
     }
 
     /// The labels with its names and their addresses. On a network that it is leaving, it keeps those that it had.

@@ -495,3 +495,29 @@ fn an_unencrypted_network_that_hides_an_encrypted_one_is_named() {
     assert_eq!(found(1, &both), [""; 0]);
     assert_eq!(found(2, &[on(&["n1", "n2"]), on(&["n1"])]), [""; 0]);
 }
+
+#[test]
+fn nodes_may_only_reserve_ports_that_no_service_has_in_dockers_mesh() {
+    let ours = web(
+        1,
+        "8080:80 8081:80",
+        &[("overlay.publish", "8081:80 9000-9009:80-89 9090:80")],
+    );
+    let foreign = EngineService {
+        id: "other".to_owned(),
+        ..web(3, "9005:80 9090:80/udp", &[])
+    };
+    let mut view = empty();
+    let mut reserved = |services: &[EngineService]| -> Vec<u16> {
+        let known = settle(&survey(services), &mut view).unwrap();
+        let own = known
+            .ports
+            .iter()
+            .filter(|it| !known.docker().publishes(it));
+        own.map(|it| it.published).collect()
+    };
+
+    assert_eq!(reserved(&[ours.clone(), foreign]), [9090]);
+    assert_eq!(reserved(&[ours]), [9000, 9090]);
+    assert_eq!(reserved(&[web(1, "9090:80", &[])]), [0; 0]);
+}

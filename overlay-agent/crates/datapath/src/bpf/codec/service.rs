@@ -8,7 +8,7 @@ use overlay_common::{
     endpoint::EndpointKey,
     service::{
         self, Backend, PORT_BY_CLIENT, PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST,
-        PORT_RESTRICTED, Port, PortRange, PortRangeKey, VIP_BY_CLIENT, Vip,
+        PORT_OF_DOCKER, PORT_RESTRICTED, Port, PortRange, PortRangeKey, VIP_BY_CLIENT, Vip,
     },
 };
 use overlay_model::{
@@ -60,7 +60,8 @@ impl Codec for PortEntry {
                 | flag(self.is_host, PORT_HOST)
                 | flag(self.is_encrypted, PORT_ENCRYPTED)
                 | flag(self.is_restricted, PORT_RESTRICTED)
-                | flag(self.is_by_client, PORT_BY_CLIENT),
+                | flag(self.is_by_client, PORT_BY_CLIENT)
+                | flag(self.is_dockers, PORT_OF_DOCKER),
             first: self.first.to_be_bytes(),
             following: self.following.to_be_bytes(),
         }
@@ -80,6 +81,7 @@ impl Codec for PortEntry {
             is_encrypted: value.flags & PORT_ENCRYPTED != 0,
             is_restricted: value.flags & PORT_RESTRICTED != 0,
             is_by_client: value.flags & PORT_BY_CLIENT != 0,
+            is_dockers: value.flags & PORT_OF_DOCKER != 0,
         })
     }
 }

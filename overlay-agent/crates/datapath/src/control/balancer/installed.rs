@@ -383,6 +383,7 @@ impl Installed {
                 is_encrypted: wanted.is_encrypted,
                 is_restricted: !port.from.is_empty(),
                 is_by_client: wanted.is_by_client,
+                is_dockers: wanted.dockers.contains(port),
             };
             (key, entry)
         };

@@ -42,6 +42,10 @@ impl Plumbing for FakePlumbing {
             .collect())
     }
 
+    fn leave_port_to_docker(&mut self, key: &PortKey) {
+        self.release_port(key);
+    }
+
     fn release_port(&mut self, key: &PortKey) {
         self.held.borrow_mut().remove(key);
     }

@@ -172,6 +172,7 @@ fn port_row(attachment: &Attachment, port: &PublishedPort, key: PortKey) -> Opti
         is_encrypted: attachment.encrypted,
         is_restricted: !port.from.is_empty(),
         is_by_client: false,
+        is_dockers: false,
     };
     Some(Row::Port(key, entry))
 }

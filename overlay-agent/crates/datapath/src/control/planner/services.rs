@@ -211,6 +211,7 @@ impl Cluster {
             vips,
             ports: BTreeSet::new(),
             yielded: BTreeSet::new(),
+            dockers: BTreeSet::new(),
             port_network: serving.port_network(&own_states),
             is_direct_return: service.direct_return,
             // All nodes must agree on this, whichever network each of them uses.
@@ -269,6 +270,8 @@ impl Cluster {
             balanced.ports.retain(|port| !serving.yields(port));
             balanced.yielded.clear();
         }
+        let dockers = balanced.ports.iter().filter(|it| serving.is_dockers(it));
+        balanced.dockers = dockers.cloned().collect();
         balanced.tasks = tasks;
         Some(balanced)
     }

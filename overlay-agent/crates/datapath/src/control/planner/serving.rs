@@ -66,6 +66,11 @@ impl<'a> Serving<'a> {
             .yields(port, networks.any(|vni| self.has_running(*vni)))
     }
 
+    /// Whether Docker's routing mesh publishes a port too.
+    pub(super) fn is_dockers(&self, port: &PublishedPort) -> bool {
+        self.docker.publishes(port)
+    }
+
     /// The network for ports on which all nodes agree.
     pub(super) fn common_network(&self) -> Option<Vni> {
         self.fallback.or(self.port_networks.first().copied())

@@ -68,7 +68,7 @@ pub struct Reconciler<D, U, P> {
     client_devices: Vec<UnderlayDevice>,
     probes: Vec<ProbeEndpoint>,
     /// Ports that are reserved on the host.
-    held_ports: BTreeSet<PortKey>,
+    held_ports: BTreeMap<PortKey, publish::Holder>,
     /// Ports that another process has, with the reason.
     refused_ports: BTreeMap<PortKey, String>,
     /// Entries that were left out because their tables are full. No other entry needs them.
@@ -136,7 +136,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             own_ranges: BTreeSet::new(),
             client_devices: Vec::new(),
             probes: Vec::new(),
-            held_ports: BTreeSet::new(),
+            held_ports: BTreeMap::new(),
             refused_ports: BTreeMap::new(),
             omitted_entries: BTreeSet::new(),
             applied: None,

@@ -9,6 +9,15 @@ use overlay_model::{PortEntry, PortKey};
 
 use super::{Datapath, OperationError, OperationErrorKind, Plumbing, Reconciler, Tables, Underlay};
 
+/// Who keeps the host's processes from a published port.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Holder {
+    Agent,
+    /// dockerd binds the ports of its routing mesh, whatever the driver. If it cannot, Docker 29.0 to 29.6 crash when they close a UDP port
+    /// (moby#53022), and Docker 29.8 does not publish the port.
+    Docker,
+}
+
 impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// Ports that should be published and that another process has, with the reason.
     pub fn refused_ports(&self) -> impl Iterator<Item = (&PortKey, &str)> {
@@ -22,7 +31,9 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             .iter()
             .flat_map(|tables| tables.ports.keys())
             .filter(|key| !key.address.is_unspecified())
-            .filter(|key| !self.held_ports.contains(key) && !self.refused_ports.contains_key(key))
+            .filter(|key| {
+                !self.held_ports.contains_key(key) && !self.refused_ports.contains_key(key)
+            })
     }
 
     /// Reserves ports for a new endpoint; none of them if one is taken.
@@ -44,7 +55,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         let new: Vec<PortKey> = keys
             .iter()
             .copied()
-            .filter(|key| !self.held_ports.contains(key))
+            .filter(|key| !self.held_ports.contains_key(key))
             .collect();
         for key in &new {
             let held = self.plumbing.hold_port(key).and_then(|taken| {
@@ -61,7 +72,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
                 return Err(error);
             }
         }
-        self.held_ports.extend(new);
+        self.held_ports
+            .extend(new.into_iter().map(|key| (key, Holder::Agent)));
         Ok(())
     }
 
@@ -79,7 +91,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         refused.retain(|key, _| published_with(&desired.ports, key).is_some());
         self.refused_ports = refused;
         let ports = Arc::make_mut(&mut desired.ports);
-        ports.retain(|key, _| self.hold(key) || actual.ports.contains_key(key));
+        ports.retain(|key, entry| self.hold(key, entry) || actual.ports.contains_key(key));
         let clients = Arc::make_mut(&mut desired.clients);
         clients.retain(|key, ()| ports.contains_key(&key.port));
         desired.lead_to_ranges(&self.taken_ports());
@@ -92,15 +104,23 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     /// Reserves one port or range; false if another process has the port. Of a range, others may have some ports.
-    pub(super) fn hold(&mut self, key: &PortKey) -> bool {
+    pub(super) fn hold(&mut self, key: &PortKey, entry: &PortEntry) -> bool {
+        if entry.is_dockers {
+            if self.held_ports.insert(*key, Holder::Docker) != Some(Holder::Docker) {
+                self.plumbing.leave_port_to_docker(key);
+                self.refused_ports
+                    .retain(|refused, _| !key.overlaps(refused));
+            }
+            return true;
+        }
         let is_incomplete =
             key.is_range() && self.refused_ports.keys().any(|taken| key.overlaps(taken));
-        if self.held_ports.contains(key) && !is_incomplete {
+        if self.held_ports.get(key) == Some(&Holder::Agent) && !is_incomplete {
             return true;
         }
         match self.plumbing.hold_port(key) {
             Ok(taken) => {
-                self.held_ports.insert(*key);
+                self.held_ports.insert(*key, Holder::Agent);
                 if key.is_range() {
                     let taken: BTreeSet<PortKey> = taken.iter().map(|taken| taken.key).collect();
                     self.refused_ports
@@ -136,7 +156,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     pub(super) fn release_unwanted(&mut self, desired: &Tables) {
         let unwanted: BTreeSet<PortKey> = self
             .held_ports
-            .iter()
+            .keys()
             .copied()
             .filter(|key| !desired.ports.contains_key(key))
             .collect();

@@ -74,7 +74,9 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         }
         keep_moved(&mut writes);
         writes.retain(|change| match change {
-            Change::Put(Row::Port(key, _)) => self.hold(key) || tables.ports.contains_key(key),
+            Change::Put(Row::Port(key, entry)) => {
+                self.hold(key, entry) || tables.ports.contains_key(key)
+            }
             Change::Put(_) | Change::Remove(_) => true,
         });
         writes.extend(self.range_changes(&tables, &writes));
