@@ -90,6 +90,10 @@ pub(super) struct DockerDriver {
     pub(super) new_network: Notify,
     /// Whether Docker's events arrive.
     pub(super) is_connected: AtomicBool,
+    /// When dockerd was last unreachable; at first, when the agent started.
+    pub(super) engine_down_at: Mutex<Instant>,
+    /// Whether this worker has got an invitation since it joined Docker's swarm.
+    pub(super) is_invited: AtomicBool,
     /// Whether this host was a manager of Docker's swarm at the last comparison.
     pub(super) is_manager: AtomicBool,
     /// Why this worker of Docker Swarm could not accept its last invitation.
@@ -279,7 +283,7 @@ impl DockerDriver {
             mac_address,
         } = call.interface;
         if self.awaited_since.lock().is_some() {
-            swarm::joining::wait(self, &call.network)
+            swarm::joining::wait(self, &call.network, swarm::joining::WHILE_STARTING)
                 .await
                 .or_refuse(self)?;
         }

@@ -10,7 +10,10 @@ use std::{
 use futures_util::{StreamExt as _, future::join};
 use overlay_docker::engine::{Engine, EngineError, EngineEvent};
 use overlay_model::chain;
-use tokio::{sync::mpsc, time::sleep};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
 use tracing::{info, warn};
 
 use super::{
@@ -41,6 +44,7 @@ pub(super) async fn run(driver: Arc<DockerDriver>) {
             }
             Err(error) => error,
         };
+        *driver.engine_down_at.lock() = Instant::now();
         let reason = chain(&ended);
         if was_connected {
             info!(reason, "not connected; the agent waits for Docker");

@@ -108,6 +108,7 @@ fn start(listener: UnixListener, agent: Arc<Agent>, records: Arc<Records>, tasks
     };
     let driver = Arc::new(DockerDriver {
         labelled: Labelled::new(&agent.settings.data_dir),
+        engine_down_at: Mutex::new(agent.started.into()),
         agent,
         records,
         scope,
@@ -127,6 +128,7 @@ fn start(listener: UnixListener, agent: Arc<Agent>, records: Arc<Records>, tasks
         all_listed_at: Mutex::new(Instant::now()),
         new_network: Notify::new(),
         is_connected: AtomicBool::new(false),
+        is_invited: AtomicBool::new(false),
         is_manager: AtomicBool::new(false),
     });
     let server = plugin::serve(listener, Arc::clone(&driver), announced, tasks.token());

@@ -1,16 +1,24 @@
 //! Docker starts the tasks of the first deployment while the cluster forms, and those of a new node before that has joined.
-//! They wait, because a rejected task pauses an update.
+//! They wait, because a rejected task pauses an update. But `docker swarm leave` and `init --force-new-cluster` fail if
+//! one step of a task takes 15 s, so a step only waits longer than that while the join makes progress.
 
-use std::{future::pending, time::Duration};
+use std::{future::pending, sync::atomic::Ordering, time::Duration};
 
 use overlay_api::ApiError;
 use overlay_docker::engine::{Engine, EngineError, EngineNetwork};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::membership::wait_until_member;
-use crate::{agent::Agent, clock::unix_time, docker::driver::DockerDriver};
+use crate::{clock::unix_time, docker::driver::DockerDriver};
 
-/// How long one call waits for a first join. Docker gives a plugin 30 s.
+/// For how long, from the first call on, tasks wait for an invitation in each of their steps: while Docker prepares them, and while it starts them.
+pub(in crate::docker) const WHILE_PREPARING: Duration = Duration::from_secs(12);
+pub(in crate::docker) const WHILE_STARTING: Duration = Duration::from_secs(25);
+
+/// Time between two checks whether a join has failed.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long one call waits for a join that is under way. Docker gives a plugin 30 s.
 const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// After this time a join is stuck. Calls then wait briefly again, so that `docker swarm leave` works.
@@ -45,7 +53,11 @@ impl Waited {
 }
 
 /// Waits until this node is a member, for a task on the network with this identifier.
-pub(in crate::docker) async fn wait(driver: &DockerDriver, network: &str) -> Waited {
+pub(in crate::docker) async fn wait(
+    driver: &DockerDriver,
+    network: &str,
+    patience: Duration,
+) -> Waited {
     let (began, mut is_first) = (Instant::now(), false);
     let asking = async {
         is_first = !driver.agent.is_resuming() && may_join(driver, network).await.unwrap_or(false);
@@ -57,9 +69,18 @@ pub(in crate::docker) async fn wait(driver: &DockerDriver, network: &str) -> Wai
         never = asking => never,
     };
     if !is_member && is_first && driver.join_failure.lock().is_none() {
-        let end = *driver.awaited_since.lock().get_or_insert(began) + JOIN_TIMEOUT;
-        let joined = timeout_at(end.min(began + CALL_TIMEOUT), wait_until_member(driver));
-        is_member = joined.await.is_ok();
+        let since = *driver.awaited_since.lock().get_or_insert(began);
+        let end = since + JOIN_TIMEOUT;
+        let stalled = async {
+            sleep_until(since + patience).await;
+            while is_under_way(driver) {
+                sleep(INTERVAL).await;
+            }
+        };
+        is_member = tokio::select! {
+            joined = timeout_at(end.min(began + CALL_TIMEOUT), wait_until_member(driver)) => joined.is_ok(),
+            () = stalled => false,
+        };
         if !is_member && Instant::now() < end {
             return Waited::Joining;
         }
@@ -71,23 +92,34 @@ pub(in crate::docker) async fn wait(driver: &DockerDriver, network: &str) -> Wai
     Waited::Member
 }
 
+/// A manager needs no invitation.
+fn is_under_way(driver: &DockerDriver) -> bool {
+    (driver.is_manager.load(Ordering::Relaxed) || driver.is_invited.load(Ordering::Relaxed))
+        && driver.join_failure.lock().is_none()
+}
+
 /// Whether a task has waited in vain for this node to join.
 pub(super) fn is_rejecting(driver: &DockerDriver) -> bool {
     let since = *driver.awaited_since.lock();
-    since.is_some_and(|since| since.elapsed() >= JOIN_TIMEOUT)
+    let limit = if is_under_way(driver) {
+        JOIN_TIMEOUT
+    } else {
+        WHILE_STARTING
+    };
+    since.is_some_and(|since| since.elapsed() >= limit)
 }
 
-/// A manager with an older network is being restored, and `--force-new-cluster` does not wait long for its tasks.
+/// A manager with a network from before dockerd's start may have been restored, and `--force-new-cluster` does not wait long for its tasks.
 async fn may_join(driver: &DockerDriver, network: &str) -> Result<bool, EngineError> {
     let engine = Engine::connect(&driver.agent.settings.docker.engine).await?;
     if !engine.local_node().await?.is_manager {
         return Ok(true);
     }
     let found = engine.network(network).await?;
-    Ok(found.is_some_and(|found| is_younger_than_agent(&found, &driver.agent)))
+    let uptime = driver.engine_down_at.lock().elapsed();
+    Ok(found.is_some_and(|found| is_younger_than(&found, uptime)))
 }
 
-pub(super) fn is_younger_than_agent(network: &EngineNetwork, agent: &Agent) -> bool {
-    let started = unix_time().saturating_sub(agent.started.elapsed());
-    network.created_ns >= started.as_nanos().cast_signed()
+pub(super) fn is_younger_than(network: &EngineNetwork, age: Duration) -> bool {
+    network.created_ns >= unix_time().saturating_sub(age).as_nanos().cast_signed()
 }

@@ -76,9 +76,10 @@ pub(super) async fn create_network(
     invitations: &mpsc::UnboundedSender<Invited>,
 ) -> Result<(), ApiError> {
     if let Some(invitation) = Invitation::read(&call.options()) {
+        driver.is_invited.store(true, Ordering::Relaxed);
         return Err(invitation.answer(invitations).await);
     }
-    let waited = joining::wait(driver, &call.id).await;
+    let waited = joining::wait(driver, &call.id, joining::WHILE_PREPARING).await;
     // Docker's next call waits on.
     if waited != Waited::Joining {
         waited.or_refuse(driver)?;

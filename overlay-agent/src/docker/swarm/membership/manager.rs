@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     clock::unix_time,
-    docker::{swarm::joining::is_younger_than_agent, unreadable},
+    docker::{swarm::joining::is_younger_than, unreadable},
     problems::Problem,
     status::nodes,
     swarm::{Access, stored_key},
@@ -179,7 +179,7 @@ impl Membership<'_> {
         let Some(first) = networks.min_by_key(|network| network.created_ns) else {
             return Ok(false);
         };
-        if !is_younger_than_agent(&first, &self.driver.agent) {
+        if !is_younger_than(&first, self.driver.agent.started.elapsed()) {
             // A swarm that was formed by hand may have it.
             self.problems.push(Problem::new(
                 format!("Docker's swarm has the network {}, but this node is not part of an overlay swarm", first.name),

@@ -261,6 +261,7 @@ impl Membership<'_> {
         let Some(id) = &own.id else {
             *self.driver.join_failure.lock() = None;
             *self.driver.awaited_since.lock() = None;
+            self.driver.is_invited.store(false, Ordering::Relaxed);
             return Ok(None);
         };
         lifecycle.confirm(id).await;
