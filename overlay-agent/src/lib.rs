@@ -24,8 +24,8 @@ mod testing;
 mod upkeep;
 
 pub use process::{
-    Extent, Uninstalled, check_upgrade, disable_plugin, enable_plugin, log, note_failed_start, run,
-    stand_by, uninstall,
+    DEPUTY, Extent, Uninstalled, check_upgrade, deputise, disable_plugin, enable_plugin, log,
+    note_failed_start, run, stand_by, uninstall,
 };
 pub use standalone::StandaloneDatapath;
 pub use swarm::{HOLD_ESP_PORT, hold_esp_port};

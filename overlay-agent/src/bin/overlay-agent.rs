@@ -4,7 +4,7 @@
 
 use std::{
     env,
-    ffi::OsString,
+    ffi::{CStr, OsString},
     io::{self, Write as _},
     os::unix::net::UnixStream,
     path::{Path, PathBuf},
@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Run the overlay agent on this node
 ///
-/// SIGTERM and SIGINT stop the agent. The eBPF programs and maps stay in the kernel, so packets flow, but names of services do not resolve on this node.
+/// SIGTERM and SIGINT stop the agent. The eBPF programs and maps stay in the kernel, so packets flow. Under Docker Swarm, Docker's resolver takes over; otherwise names of services do not resolve on this node.
 #[derive(Debug, Parser)]
 #[command(name = "overlay-agent", version)]
 struct Arguments {
@@ -104,6 +104,9 @@ enum Command {
     /// Keep the port of ESP in UDP open; the agent starts this
     #[command(hide = true, name = overlay_agent::HOLD_ESP_PORT)]
     HoldEspPort,
+    /// Answer Docker while the agent hangs; the agent starts this
+    #[command(hide = true, name = overlay_agent::DEPUTY)]
+    Deputy,
     /// Write the manual pages
     #[command(hide = true)]
     Manual {
@@ -143,7 +146,8 @@ fn main() -> ExitCode {
             arguments.data_dir,
             arguments.run_dir,
         ),
-        Some(Command::HoldEspPort) => hold_esp_port(),
+        Some(Command::HoldEspPort) => run_helper(c"overlay-esp", overlay_agent::hold_esp_port()),
+        Some(Command::Deputy) => run_helper(c"overlay-deputy", overlay_agent::deputise()),
         Some(Command::Manual { directory }) => write_manual(Arguments::command(), "8", directory)
             .with_context(|| format!("could not write to {}", directory.display())),
         None => match &arguments.check {
@@ -160,15 +164,18 @@ fn main() -> ExitCode {
     }
 }
 
-fn hold_esp_port() -> anyhow::Result<()> {
-    // The kernel's answers contain keys.
+fn run_helper(
+    name: &CStr,
+    work: impl Future<Output = Result<(), impl Into<anyhow::Error>>>,
+) -> anyhow::Result<()> {
+    // The kernel's answers about xfrm contain keys.
     prctl::set_dumpable(false)?;
     // Not `overlay-agent`: whoever ends the agent by its name does not mean this process.
-    prctl::set_name(c"overlay-esp")?;
+    prctl::set_name(name)?;
     let runtime = runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    Ok(runtime.block_on(overlay_agent::hold_esp_port())?)
+    runtime.block_on(work).map_err(Into::into)
 }
 
 /// Prints clap's message, or help and version. Where standard error is a log, the message has the form of that.

@@ -87,7 +87,7 @@ impl ClusterChanges {
 }
 
 /// Waits for ever if there is no sender.
-async fn changed<T>(receiver: Option<&mut watch::Receiver<T>>) {
+pub(super) async fn changed<T>(receiver: Option<&mut watch::Receiver<T>>) {
     if let Some(receiver) = receiver
         && receiver.changed().await.is_ok()
     {

@@ -53,10 +53,27 @@ pub(super) fn server(shared: &Shared) -> Check {
             "try again in a few seconds",
         );
     }
+    let fallback = missing_in_docker(shared).unwrap_or_default();
     ok(
         NAME,
-        format!("the DNS server is listening on {}", some_of(&addresses)),
+        format!(
+            "the DNS server is listening on {}{fallback}",
+            some_of(&addresses)
+        ),
     )
+}
+
+fn missing_in_docker(shared: &Shared) -> Option<String> {
+    let (zone, in_docker) = (shared.names.zone(), shared.names.in_docker.borrow().clone());
+    let incomplete =
+        (zone.view().networks.iter()).filter(|(vni, _)| in_docker.get(vni) == Some(&false));
+    let networks: Vec<String> = incomplete.map(|(_, it)| it.network.name.clone()).collect();
+    (!networks.is_empty()).then(|| {
+        format!(
+            "; Docker's resolver lacks names of these networks, so they depend on the agent: {}",
+            some_of(&networks)
+        )
+    })
 }
 
 /// Whether the upstream resolvers answer.

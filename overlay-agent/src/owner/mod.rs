@@ -321,6 +321,9 @@ impl Owner {
 
     /// Copies the current state of the maps into the shared summary.
     fn update_summary(&self) {
+        let is_cut_off = self.reconciler.gateway().is_some_and(|it| it.dns.is_none());
+        (self.shared.names.is_cut_off)
+            .send_if_modified(|was| std::mem::replace(was, is_cut_off) != is_cut_off);
         let mut summary = self.shared.summary_mut();
         summary.tunnel = self.reconciler.tunnel();
         summary.inner_mtu = self.reconciler.inner_mtu(false);

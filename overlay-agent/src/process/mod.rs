@@ -3,6 +3,7 @@
 //! When it ends, everything in the kernel stays and keeps working: programs, maps and links are pinned, and the next
 //! agent takes them over.
 
+mod deputy;
 mod file_limit;
 mod lock;
 pub mod log;
@@ -23,8 +24,12 @@ use tokio::sync::{broadcast, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, trace};
 
-use self::lock::{LockFile, NamespaceLock};
+use self::{
+    deputy::Deputy,
+    lock::{LockFile, NamespaceLock},
+};
 pub use self::{
+    deputy::{DEPUTY, deputise},
     plugin::{disable_plugin, enable_plugin},
     standby::{note_failed_start, stand_by},
     uninstall::{Extent, Uninstalled, uninstall},
@@ -119,6 +124,10 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
 
     tasks.spawn("task networks", task_networks::sync(Arc::clone(&agent)));
     tasks.spawn("doctor", doctor::all_nodes::serve(Arc::clone(&agent)));
+    let swarm_socket = docker_socket
+        .as_ref()
+        .filter(|_| agent.settings.docker.is_for_swarm);
+    let deputy = swarm_socket.map(Deputy::start).transpose()?;
     if let Some(records) = docker_records {
         let driver = docker::run(docker_socket, Arc::clone(&agent), records);
         tasks.spawn_graceful("Docker", driver);
@@ -139,7 +148,12 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     systemd::ready();
     tasks.spawn_graceful("systemd", systemd::report(agent));
     let outcome = tasks.wait(cancel).await;
-    info!(target: "overlay_agent", "stopped; packets still flow, but names of services do not resolve on this node");
+    if let Some(deputy) = deputy {
+        deputy.stop().await;
+        info!(target: "overlay_agent", "stopped; packets still flow, and Docker's resolver answers DNS queries");
+    } else {
+        info!(target: "overlay_agent", "stopped; packets still flow, but names of services do not resolve on this node");
+    }
     Ok(outcome?)
 }
 

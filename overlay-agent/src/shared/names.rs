@@ -1,7 +1,7 @@
 //! The DNS zone of this node's containers, and the state of the server.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
     sync::{Arc, OnceLock, atomic::AtomicBool},
     time::{Duration, Instant},
@@ -23,11 +23,17 @@ pub(crate) struct Names {
     pub(crate) listeners: watch::Sender<ListenerErrors>,
     /// Like `listeners`, for the sockets in the DNS server's own namespace.
     pub(crate) inside: watch::Sender<ListenerErrors>,
+    /// Whether the pair to that namespace could not be set up, so that queries arrive at the host.
+    pub(crate) is_cut_off: watch::Sender<bool>,
     pub(crate) counters: Arc<Counters>,
     /// The upstream servers, once the server runs.
     pub(crate) servers: OnceLock<Servers>,
     /// Whether the server also listens inside containers.
     pub(crate) has_loopback: AtomicBool,
+    /// The cookies of the namespaces in which it does.
+    pub(crate) on_loopback: Mutex<BTreeSet<u64>>,
+    /// Under Docker Swarm, whether Docker's resolver has all names of a network. Networks are missing until they were compared.
+    pub(crate) in_docker: watch::Sender<BTreeMap<Vni, bool>>,
     /// Since when the queries of endpoints are held, by their identifiers.
     held: Mutex<BTreeMap<String, Instant>>,
 }
@@ -49,9 +55,12 @@ impl Default for Names {
             is_ready: watch::Sender::default(),
             listeners: watch::channel(ListenerErrors::default()).0,
             inside: watch::channel(ListenerErrors::default()).0,
+            is_cut_off: watch::Sender::default(),
             counters: Arc::default(),
             servers: OnceLock::new(),
             has_loopback: AtomicBool::default(),
+            on_loopback: Mutex::default(),
+            in_docker: watch::Sender::default(),
             held: Mutex::default(),
         }
     }
@@ -60,6 +69,16 @@ impl Default for Names {
 impl Names {
     pub(crate) fn start_answering(&self) {
         self.is_ready.send_replace(true);
+    }
+
+    pub(crate) async fn until_ready(&self) {
+        // `self` keeps the sender.
+        drop(
+            self.is_ready
+                .subscribe()
+                .wait_for(|is_ready| *is_ready)
+                .await,
+        );
     }
 
     /// Lets a new endpoint's queries wait until the order of its container's networks is known.

@@ -3,6 +3,7 @@
 use std::{
     io, iter,
     net::{IpAddr, SocketAddr},
+    ops::Range,
     sync::Arc,
     time::Duration,
 };
@@ -17,7 +18,7 @@ use super::{
     counters::Counters,
     engine::{EngineSockets, Engines},
     exchange::{Question, is_denial, is_knowledge},
-    lookup::{Answer, DnsClient, Resolution, live_service, lookup, rivals, withheld},
+    lookup::{Answer, DnsClient, Resolution, is_remote, live_service, lookup, rivals, withheld},
     quota::{Limits, Quota},
     upstream::{self, Failure, Servers},
     wire::{self, MAX_MESSAGE_SIZE, Parsed, ParsedQuery, header},
@@ -310,7 +311,7 @@ impl Responder {
             question,
             ..
         } = request;
-        if let Some(addresses) = self.find_on_rivals(request).await? {
+        if let Some(addresses) = self.find_on_rivals(request, 0..request.rivals).await? {
             let answer = Answer::of(addresses, query.kind);
             return Ok(self.answer(query, answer, request.limit));
         }
@@ -321,22 +322,42 @@ impl Responder {
             && self.engines.has_come_back(client.namespace, question);
         if !has_come_back && let Some(reply) = self.engines.ask(client, question).await? {
             self.counters.forwarded.add();
-            let is_withheld = !request.withheld.is_empty()
-                && wire::addresses(&reply)
-                    .iter()
-                    .any(|it| request.withheld.contains(it));
-            return Ok(if is_withheld {
-                query.denial()
-            } else {
-                Some(reply)
+            if !self.contradicts_zone(request, &reply).await? {
+                return Ok(Some(reply));
+            }
+            let others = request.rivals..client.foreign.len();
+            return Ok(match self.find_on_rivals(request, others).await? {
+                Some(addresses) => {
+                    self.answer(query, Answer::of(addresses, query.kind), request.limit)
+                }
+                None => query.denial(),
             });
         }
         Ok(self.forward_to_host(request).await)
     }
 
-    /// The name's addresses on the first foreign network that has it and comes before ours.
-    async fn find_on_rivals(&self, request: &ForwardRequest) -> io::Result<Option<Vec<IpAddr>>> {
-        let rivals = request.client.foreign.iter().take(request.rivals);
+    /// Whether Docker's resolver has found a name on our networks that the zone lacks. Docker's gossip may be ahead of the data plane,
+    /// or keep a name that is gone, and clients would cache that for ten minutes. Only its further names for this node's containers count.
+    async fn contradicts_zone(&self, request: &ForwardRequest, reply: &[u8]) -> io::Result<bool> {
+        let (client, addresses) = (&request.client, wire::addresses(reply));
+        if addresses.iter().any(|it| request.withheld.contains(it)) {
+            return Ok(true);
+        }
+        let is_suspect = client.is_dockers
+            && addresses
+                .iter()
+                .any(|it| is_remote(&self.zone.borrow(), client, *it));
+        let name = request.query.name.as_deref().unwrap_or_default();
+        Ok(is_suspect && self.engines.is_own(client, name, reply).await?)
+    }
+
+    /// The name's addresses on the first of these foreign networks that has it.
+    async fn find_on_rivals(
+        &self,
+        request: &ForwardRequest,
+        places: Range<usize>,
+    ) -> io::Result<Option<Vec<IpAddr>>> {
+        let rivals = request.client.foreign[places].iter();
         let mut found: FuturesOrdered<_> = rivals
             .map(|(_, network)| self.find_on_rival(request, network))
             .collect();

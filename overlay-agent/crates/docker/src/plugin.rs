@@ -3,20 +3,29 @@
 //! Each call is a POST to `/Type.Method`. An error is returned in a normal response, and the Docker client shows its
 //! text to the user.
 
-use std::{future::Future, io, mem, sync::Arc, time::Instant};
+use std::{
+    future::Future,
+    io, mem,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Instant,
+};
 
 use axum::{
     Router,
     body::Bytes,
     extract::State,
-    http::{Uri, header::CONTENT_TYPE},
+    http::{
+        Method, Uri,
+        header::{CONNECTION, CONTENT_TYPE},
+    },
     response::{IntoResponse, Response},
     routing::post,
 };
 use futures_util::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use tokio::net::UnixListener;
+use tokio::{net::UnixListener, sync::mpsc};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -24,6 +33,7 @@ use super::message::{
     Address, AllocateNetwork, CreateEndpoint, CreateNetwork, Created, DeleteNetwork, EndpointCall,
     Join, Joined, Pool, ProgramExternalConnectivity, ReleaseAddress, RequestAddress, RequestPool,
 };
+use crate::engine::exchange;
 
 /// The name that the address driver gives its addresses, by which the network driver recognises them.
 pub const ADDRESS_SPACE: &str = "overlay";
@@ -39,6 +49,8 @@ pub enum Scope {
 }
 
 const JSON: &str = "application/vnd.docker.plugins.v1.2+json";
+
+const DESCRIBE: &str = "/NetworkDriver.EndpointOperInfo";
 
 /// Why a call failed, with the remedy.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -139,23 +151,74 @@ pub async fn refuse(
     cancel: CancellationToken,
 ) -> io::Result<()> {
     let reply = move |uri: Uri, body: Bytes| async move {
-        answer(&match uri.path() {
-            "/NetworkDriver.AllocateNetwork" => {
-                let call = read::<AllocateNetwork>(&body).unwrap_or_default();
-                json!({ "Options": call.options })
-            }
-            "/NetworkDriver.CreateNetwork"
-            | "/NetworkDriver.CreateEndpoint"
-            | "/NetworkDriver.Join"
-            | "/NetworkDriver.ProgramExternalConnectivity"
-            | "/IpamDriver.RequestPool"
-            | "/IpamDriver.RequestAddress" => refusal(&reason()),
-            _ => json!({}),
-        })
+        answer(&confirmation(uri.path(), &body).unwrap_or_else(|| refusal(&reason())))
     };
     axum::serve(listener, facts(scope).fallback(reply))
         .with_graceful_shutdown(cancel.cancelled_owned())
         .await
+}
+
+/// Stands in for a driver that hangs, until it has `returned` and has got all calls of the meantime at `socket`. Only the calls
+/// for containers that start on the driver's networks wait for it.
+///
+/// # Errors
+/// The socket failed.
+pub async fn postpone(
+    listener: UnixListener,
+    socket: PathBuf,
+    scope: Scope,
+    returned: CancellationToken,
+) -> io::Result<()> {
+    let (queue, mut confirmed) = mpsc::unbounded_channel();
+    let has_caught_up = CancellationToken::new();
+    let (driver, caught_up) = (socket.clone(), has_caught_up.clone());
+    let reply = move |uri: Uri, body: Bytes| async move {
+        // The driver closes a starting container's other interfaces in this call.
+        let confirmation = confirmation(uri.path(), &body).filter(|_| uri.path() != DESCRIBE);
+        if let Some(confirmation) = confirmation
+            && queue.send((uri.clone(), body.clone())).is_ok()
+        {
+            return answer(&confirmation);
+        }
+        caught_up.cancelled().await;
+        answer(&repeat(&driver, &uri, &body).await)
+    };
+    let serving = axum::serve(listener, facts(scope).fallback(reply))
+        .with_graceful_shutdown(returned.clone().cancelled_owned());
+    let catching_up = async {
+        returned.cancelled().await;
+        confirmed.close();
+        while let Some((uri, body)) = confirmed.recv().await {
+            repeat(&socket, &uri, &body).await;
+        }
+        has_caught_up.cancel();
+    };
+    tokio::join!(serving, catching_up).0
+}
+
+/// The driver's answer to a call that Docker has made earlier.
+async fn repeat(socket: &Path, uri: &Uri, body: &[u8]) -> Value {
+    let reply = exchange(socket, Method::POST, uri.path(), read(body).ok()).await;
+    reply.unwrap_or_else(|_| {
+        refusal("overlay-agent does not respond; see `journalctl -u overlay-agent` on that host")
+    })
+}
+
+/// The answer to a call that cannot fail.
+fn confirmation(path: &str, body: &[u8]) -> Option<Value> {
+    match path {
+        "/NetworkDriver.AllocateNetwork" => {
+            let call = read::<AllocateNetwork>(body).unwrap_or_default();
+            Some(json!({ "Options": call.options }))
+        }
+        "/NetworkDriver.CreateNetwork"
+        | "/NetworkDriver.CreateEndpoint"
+        | "/NetworkDriver.Join"
+        | "/NetworkDriver.ProgramExternalConnectivity"
+        | "/IpamDriver.RequestPool"
+        | "/IpamDriver.RequestAddress" => None,
+        _ => Some(json!({})),
+    }
 }
 
 fn capabilities(scope: Scope) -> Value {
@@ -163,7 +226,8 @@ fn capabilities(scope: Scope) -> Value {
         Scope::Local => "local",
         Scope::Swarm => "global",
     };
-    json!({"Scope": scope, "ConnectivityScope": "local"})
+    // With global connectivity, Docker gossips the names of our networks, so its resolver can answer while the agent is down.
+    json!({"Scope": scope, "ConnectivityScope": scope})
 }
 
 /// The calls whose answers never change.
@@ -218,13 +282,10 @@ fn router<D: Driver>(driver: Arc<D>, scope: Scope) -> Router {
         .on("/NetworkDriver.CreateEndpoint", D::create_endpoint)
         .end("/NetworkDriver.DeleteEndpoint", D::delete_endpoint)
         .on("/NetworkDriver.Join", D::join)
-        .on(
-            "/NetworkDriver.EndpointOperInfo",
-            async |driver: Arc<D>, call| {
-                driver.describe_endpoint(call).await;
-                Ok(json!({"Value": {}}))
-            },
-        )
+        .on(DESCRIBE, async |driver: Arc<D>, call| {
+            driver.describe_endpoint(call).await;
+            Ok(json!({"Value": {}}))
+        })
         .end("/NetworkDriver.Leave", D::leave)
         .on("/NetworkDriver.ProgramExternalConnectivity", D::publish)
         .end("/NetworkDriver.RevokeExternalConnectivity", D::unpublish)
@@ -333,8 +394,13 @@ fn answer(reply: &impl Serialize) -> Response {
     }
 }
 
+/// Each call gets a connection of its own, so that another process can take the next one.
 fn respond(value: &Value) -> Response {
-    ([(CONTENT_TYPE, JSON)], value.to_string()).into_response()
+    (
+        [(CONTENT_TYPE, JSON), (CONNECTION, "close")],
+        value.to_string(),
+    )
+        .into_response()
 }
 
 #[cfg(test)]
@@ -406,7 +472,7 @@ mod tests {
     }
 
     /// Docker 20.10 sends an empty host.
-    async fn call(socket: &std::path::Path, path: &str, body: &str) -> String {
+    async fn call(socket: &Path, path: &str, body: &str) -> String {
         let mut stream = UnixStream::connect(socket).await.unwrap();
         let length = body.len();
         let request = format!(
@@ -418,6 +484,43 @@ mod tests {
         let (head, answer) = response.split_once("\r\n\r\n").unwrap();
         assert!(head.starts_with("HTTP/1.1 200 OK"), "{head}");
         answer.to_owned()
+    }
+
+    #[tokio::test]
+    async fn a_driver_that_hangs_gets_its_calls_later_and_in_order() {
+        let directory = tempfile::tempdir().unwrap();
+        let [front, back] = ["front", "back"].map(|name| directory.path().join(name));
+        let [listener, driver] = [&front, &back].map(|path| UnixListener::bind(path).unwrap());
+        let (calls, mut called) = mpsc::unbounded_channel();
+        let echo = Router::new().fallback(move |body: Bytes| async move {
+            calls.send(body.clone()).unwrap();
+            body
+        });
+        let (returned, mut serving) = (CancellationToken::new(), JoinSet::new());
+        serving.spawn(axum::serve(driver, echo).into_future());
+        serving.spawn(postpone(listener, back, Scope::Swarm, returned.clone()));
+
+        let others = async {
+            for (method, body) in [
+                ("DiscoverNew", "0"),
+                ("Leave", "1"),
+                ("DeleteEndpoint", "2"),
+            ] {
+                assert_eq!(
+                    call(&front, &format!("/NetworkDriver.{method}"), body).await,
+                    "{}"
+                );
+            }
+            assert!(called.is_empty());
+            returned.cancel();
+        };
+        let (joined, ()) = tokio::join!(call(&front, "/NetworkDriver.Join", "3"), others);
+
+        assert_eq!(joined, "3");
+        for body in ["1", "2", "3"] {
+            assert_eq!(called.try_recv().unwrap(), body);
+        }
+        serving.join_next().await.unwrap().unwrap().unwrap();
     }
 
     #[tokio::test]
@@ -455,7 +558,7 @@ mod tests {
             (
                 "/NetworkDriver.GetCapabilities",
                 "",
-                r#"{"ConnectivityScope":"local","Scope":"global"}"#,
+                r#"{"ConnectivityScope":"global","Scope":"global"}"#,
             ),
             (
                 "/NetworkDriver.AllocateNetwork",

@@ -20,7 +20,6 @@ use crate::{
     docker::driver::DockerDriver,
     owner::Amendment,
     problems::{Kind, Problem},
-    upkeep::dns::listens_in,
 };
 
 /// Time between two checks while Docker is expected to move it, and afterwards.
@@ -70,7 +69,8 @@ pub(in crate::docker) async fn finish_before_start(driver: &DockerDriver, id: &s
     let has_server = plane.shared.names.has_loopback.load(Ordering::Relaxed);
     let began = Instant::now();
     if let Some(cookie) = endpoint().and_then(|it| it.cookie).filter(|_| has_server) {
-        while !listens_in(cookie) && began.elapsed() < LISTEN_TIMEOUT {
+        let listens = || plane.shared.names.on_loopback.lock().contains(&cookie);
+        while !listens() && began.elapsed() < LISTEN_TIMEOUT {
             sleep(INTERVALS.0).await;
         }
     }

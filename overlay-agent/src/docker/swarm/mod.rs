@@ -6,6 +6,7 @@
 //! | `networks` | networks |
 //! | `services` | services, and the tasks that are about to end |
 //! | `copier` | which manager copies networks and services |
+//! | `resolver` | the networks whose names Docker's resolver has |
 
 mod copier;
 mod failed_starts;
@@ -13,6 +14,7 @@ pub(super) mod joining;
 pub(super) mod membership;
 mod networks;
 mod replacement;
+mod resolver;
 mod services;
 mod standby;
 
@@ -204,12 +206,20 @@ fn holder(view: &ClusterView, network: &str, address: IpAddr) -> Option<NodeId> 
     Some(lease.node)
 }
 
-/// Keeps the cluster's networks and services like Docker's.
+/// Runs as long as the connection to Docker.
 pub(super) async fn compare(
     driver: &DockerDriver,
     engine: &Engine,
     changes: &Changes,
 ) -> Infallible {
+    tokio::select! {
+        never = copy(driver, engine, changes) => never,
+        never = resolver::watch(&driver.agent, engine) => never,
+    }
+}
+
+/// Keeps the cluster's networks and services like Docker's.
+async fn copy(driver: &DockerDriver, engine: &Engine, changes: &Changes) -> Infallible {
     let mut networks = SwarmNetworks::new(driver, engine);
     let mut services = Services::new(driver, engine);
     let mut cluster = ClusterChanges::new(&driver.agent);

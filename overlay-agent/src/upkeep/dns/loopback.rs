@@ -6,6 +6,7 @@
 
 use std::{
     collections::BTreeMap,
+    convert::Infallible,
     io,
     net::{SocketAddr, UdpSocket},
     os::unix::fs::MetadataExt as _,
@@ -16,19 +17,21 @@ use std::{
 
 use overlay_datapath::bpf::DnsWantedEvents;
 use overlay_dns::{Responder, Sockets, serve_loopback};
-use overlay_kernel::netlink::SocketDiagnosis;
 use overlay_model::{Attachment, NamespaceId, chain};
 use socket2::{Domain, Socket, Type};
 use tokio::{
     fs,
-    sync::mpsc,
+    sync::{Notify, mpsc},
     task::{JoinSet, coop::consume_budget, spawn_blocking},
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
-use super::{clients::Containers, stored::Listener};
+use super::{
+    clients::Containers,
+    handover::{disconnect_clients, has_docker_taken_over, must_wait},
+    stored::Listener,
+};
 use crate::{
     owner::EndpointChange,
     plumbing::DNS_PORT,
@@ -60,7 +63,7 @@ struct Servers {
     containers: Arc<Containers>,
     responder: Arc<Responder>,
     /// By the namespace's cookie.
-    running: BTreeMap<u64, CancellationToken>,
+    running: BTreeMap<u64, Server>,
     tasks: JoinSet<()>,
     /// Each ends with a cookie if that namespace needs sockets.
     checks: JoinSet<Option<u64>>,
@@ -81,12 +84,14 @@ pub(super) async fn run(
         checks: JoinSet::new(),
     };
     let present = shared.directory().list();
-    // Unlike `listens_in`, this closes a single socket that a killed agent has left.
+    // This also closes a single socket that a killed agent has left.
     let has_sockets = |cookie| matches!(Listener::Loopback(cookie).stored(), Ok(Some(_)));
     shared.names.has_loopback.store(true, Ordering::Relaxed);
+    let has_docker_taken_over = has_docker_taken_over(&shared);
     for endpoint in &present {
-        if endpoint.is_dockers || endpoint.cookie.is_some_and(has_sockets) {
-            servers.start(endpoint);
+        let is_stored = endpoint.cookie.is_some_and(has_sockets);
+        if endpoint.is_dockers || is_stored {
+            servers.start(endpoint, has_docker_taken_over && !is_stored);
         } else {
             servers.check(endpoint);
         }
@@ -98,22 +103,27 @@ pub(super) async fn run(
                 servers.start_for(cookie);
             },
             cookie = inputs.queries.next() => servers.start_for(cookie?),
-            Some(change) = inputs.changes.recv() => match change {
-                EndpointChange::Attached(endpoint) if endpoint.is_dockers => servers.start(&endpoint),
-                EndpointChange::Attached(endpoint) => servers.check(&endpoint),
-                EndpointChange::Detached(endpoint) => servers.stop_if_last(&endpoint),
-            },
+            Some(change) = inputs.changes.recv() => servers.follow(&change),
         }
         consume_budget().await;
     }
 }
 
-/// Whether the server has sockets in the namespace with this cookie.
-pub(crate) fn listens_in(cookie: u64) -> bool {
-    Listener::Loopback(cookie).is_stored()
-}
-
 impl Servers {
+    fn follow(&mut self, change: &EndpointChange) {
+        match change {
+            EndpointChange::Attached(endpoint) if endpoint.is_dockers => {
+                self.start(endpoint, false)
+            }
+            EndpointChange::Attached(endpoint) => self.check(endpoint),
+            EndpointChange::Detached(endpoint) => self.stop_if_last(endpoint),
+        }
+        let (EndpointChange::Attached(endpoint) | EndpointChange::Detached(endpoint)) = change;
+        if let Some(server) = endpoint.cookie.and_then(|it| self.running.get(&it)) {
+            server.networks_changed.notify_one();
+        }
+    }
+
     /// If an engine's resolver has drawn our port, the programs send it all queries, and report none.
     fn check(&mut self, endpoint: &Attachment) {
         let containers = Arc::clone(&self.containers);
@@ -133,12 +143,13 @@ impl Servers {
             .iter()
             .find(|it| it.cookie == Some(cookie))
         {
-            self.start(endpoint);
+            self.start(endpoint, false);
         }
     }
 
-    /// An endpoint has no cookie until Docker has moved its interface into the container.
-    fn start(&mut self, endpoint: &Attachment) {
+    /// An endpoint has no cookie until Docker has moved its interface into the container. With `waits_for_zone`, Docker's resolver
+    /// goes on answering until the agent knows the names of other nodes.
+    fn start(&mut self, endpoint: &Attachment, waits_for_zone: bool) {
         let Some(cookie) = endpoint.cookie else {
             return;
         };
@@ -148,19 +159,26 @@ impl Servers {
                 namespace: endpoint.namespace,
                 cookie,
                 is_dockers: endpoint.is_dockers,
+                networks_changed: Arc::default(),
+                stop: CancellationToken::new(),
             };
-            let run = server
-                .clone()
-                .run(Arc::clone(&self.responder), endpoint.name.clone());
-            let stop = CancellationToken::new();
-            let run = stop.clone().run_until_cancelled_owned(run);
-            // The sockets stay stored if the task is dropped, as when the agent stops.
+            let (own, responder, name) = (
+                server.clone(),
+                Arc::clone(&self.responder),
+                endpoint.name.clone(),
+            );
+            // Stored sockets stay open if the task is dropped, as when the agent stops.
             self.tasks.spawn(async move {
-                run.await;
-                Listener::Loopback(cookie).close();
-                server.report(None);
+                if waits_for_zone {
+                    own.containers.0.names.until_ready().await;
+                }
+                own.stop
+                    .run_until_cancelled(own.run(&responder, &name))
+                    .await;
+                own.close();
+                own.report(None);
             });
-            stop
+            server
         });
     }
 
@@ -171,7 +189,7 @@ impl Servers {
             && others.all(|other| other.cookie != detached.cookie)
             && let Some(server) = self.running.remove(&cookie)
         {
-            server.cancel();
+            server.stop.cancel();
         }
     }
 }
@@ -183,24 +201,17 @@ struct Server {
     namespace: NamespaceId,
     cookie: u64,
     is_dockers: bool,
+    networks_changed: Arc<Notify>,
+    stop: CancellationToken,
 }
 
 impl Server {
-    async fn run(self, responder: Arc<Responder>, endpoint: String) {
+    async fn run(&self, responder: &Arc<Responder>, endpoint: &str) {
         loop {
-            let error = match self.sockets().await {
-                Ok(sockets) => {
-                    self.report(None);
-                    tokio::select! {
-                        error = serve_loopback(&responder, sockets, self.namespace) => error,
-                        error = self.watch() => error,
-                    }
-                }
-                Err(error) => error,
-            };
-            Listener::Loopback(self.cookie).close();
+            let Err(error) = self.serve(responder).await;
+            self.close();
             let is_gone = error.kind() == io::ErrorKind::NotFound;
-            self.report((!is_gone).then(|| self.problem(&endpoint, &error)));
+            self.report((!is_gone).then(|| self.problem(endpoint, &error)));
             sleep(RETRY_INTERVAL).await;
         }
     }
@@ -235,12 +246,51 @@ impl Server {
         problems.report(Kind::Names, &self.cookie.to_string(), problem);
     }
 
-    async fn sockets(&self) -> io::Result<Sockets> {
-        let listener = Listener::Loopback(self.cookie);
-        match listener.stored()? {
-            Some(sockets) => Ok(sockets),
-            None => listener.store(self.blocking(Self::bind).await?),
+    async fn serve(&self, responder: &Arc<Responder>) -> io::Result<Infallible> {
+        let sockets = match Listener::Loopback(self.cookie).stored()? {
+            Some(sockets) => sockets,
+            None => self.blocking(Self::bind).await?,
+        };
+        let duplicates = (sockets.0.try_clone()?, sockets.1.try_clone()?);
+        self.containers
+            .0
+            .names
+            .on_loopback
+            .lock()
+            .insert(self.cookie);
+        self.report(None);
+        tokio::select! {
+            failed = self.store_while_needed(&duplicates) => failed,
+            error = serve_loopback(responder, sockets, self.namespace) => Err(error),
+            error = self.watch() => Err(error),
         }
+    }
+
+    /// Queries wait in stored sockets. Other sockets close with the agent, and the programs leave the queries to Docker's resolver.
+    async fn store_while_needed(&self, sockets: &Sockets) -> io::Result<Infallible> {
+        let (shared, listener) = (&self.containers.0, Listener::Loopback(self.cookie));
+        let mut in_docker = shared.names.in_docker.subscribe();
+        loop {
+            match must_wait(shared, self.namespace) {
+                Some(true) if !listener.is_stored() => listener.store(sockets)?,
+                Some(false) => listener.close(),
+                Some(true) | None => {}
+            }
+            tokio::select! {
+                _ = in_docker.changed() => {}
+                () = self.networks_changed.notified() => {}
+            }
+        }
+    }
+
+    fn close(&self) {
+        self.containers
+            .0
+            .names
+            .on_loopback
+            .lock()
+            .remove(&self.cookie);
+        Listener::Loopback(self.cookie).close();
     }
 
     fn bind(&self) -> io::Result<Sockets> {
@@ -290,11 +340,11 @@ impl Server {
 fn bind() -> io::Result<Sockets> {
     let sockets = match bind_at(SERVER) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            bind_at(FALLBACK).inspect(|_| take_clients(SERVER.port()))
+            bind_at(FALLBACK).inspect(|_| disconnect_clients(SERVER))
         }
         bound => bound,
     };
-    sockets.inspect(|_| take_clients(DNS_PORT))
+    sockets.inspect(|_| disconnect_clients(SocketAddr::new(SERVER.ip(), DNS_PORT)))
 }
 
 /// The programs redirect both protocols as soon as the UDP socket is bound.
@@ -311,15 +361,4 @@ fn bind_at(address: SocketAddr) -> io::Result<Sockets> {
     tcp.listen(BACKLOG)?;
     let udp = UdpSocket::from(bound(Type::DGRAM)?);
     Ok((udp, tcp.into()))
-}
-
-/// A socket stays with the resolver that it was connected to, and nginx keeps its own until it fails.
-fn take_clients(port: u16) {
-    let dockers = SocketAddr::new(SERVER.ip(), port);
-    if let Err(error) = SocketDiagnosis::open().and_then(|mut it| it.end_udp_to(dockers)) {
-        warn!(
-            error = chain(&error),
-            "could not close a container's connections to Docker's resolver; reload programs that cannot resolve service names"
-        );
-    }
 }

@@ -3,6 +3,7 @@
 
 mod clients;
 mod engine;
+mod handover;
 mod leftovers;
 mod loopback;
 mod reach;
@@ -22,9 +23,9 @@ use std::{
 use clients::Containers;
 pub(crate) use clients::inside as client_inside;
 use futures_util::FutureExt as _;
+pub(crate) use handover::release_clients;
 use leftovers::remove_leftovers;
 pub(super) use loopback::Inputs as LoopbackInputs;
-pub(crate) use loopback::listens_in;
 use overlay_dns::{Endpoint, NetworkFacts, Responder, Servers, serve};
 use overlay_model::{Attachment, Desired, Place, Vni};
 use stored::Listener;
@@ -55,7 +56,7 @@ async fn answer_queries(shared: Arc<Shared>, inputs: LoopbackInputs) -> io::Resu
         return std::future::pending().await;
     }
     close_unwanted(&shared);
-    let _restart = stored::RestartGuard(&shared.pins);
+    let _restart = handover::RestartGuard(&shared);
     let names = &shared.names;
     let file = Path::new(RESOLV_CONF);
     let (servers, watcher) = Servers::of_file(file, &settings.addresses, &settings.upstream);
@@ -72,13 +73,7 @@ async fn answer_queries(shared: Arc<Shared>, inputs: LoopbackInputs) -> io::Resu
     let responder = Arc::new(responder.starting_with(names.is_ready.subscribe()));
     let for_containers = answer_inside(&shared, Arc::clone(&responder));
     let on_loopback = loopback::run(containers, Arc::clone(&responder), inputs);
-    let for_host = serve(
-        responder,
-        addresses(&shared),
-        settings.port,
-        names.listeners.clone(),
-        Arc::new(|place| Listener::Host(place).stored_or(|| overlay_dns::bind(place))),
-    );
+    let for_host = answer_on_host(&shared, responder);
     let deadline = sleep(COMPLETE_WITHIN).map(|()| names.start_answering());
     let others = async {
         Ok(tokio::join!(
@@ -93,7 +88,7 @@ async fn answer_queries(shared: Arc<Shared>, inputs: LoopbackInputs) -> io::Resu
 
 fn close_unwanted(shared: &Shared) {
     let settings = &shared.settings.dns;
-    let addresses = addresses(shared).into_iter();
+    let addresses = addresses_on_host(shared).into_iter();
     let on_host = addresses.map(|address| Listener::Host(SocketAddr::new(address, settings.port)));
     let inside = addresses_inside(shared).into_iter();
     let inside = inside.map(|address| Listener::Inside(SocketAddr::new(address, DNS_PORT)));
@@ -119,6 +114,34 @@ fn addresses_inside(shared: &Shared) -> Vec<IpAddr> {
     configured
         .filter(|address| shared.dns_namespace.is_some() && DNS_ADDRESSES.contains(address))
         .collect()
+}
+
+/// Where the server listens in the host's namespace. A socket there keeps dockerd from publishing port 53, so the addresses of the
+/// server's own namespace are only added while containers cannot reach it.
+fn addresses_on_host(shared: &Shared) -> Vec<IpAddr> {
+    let mut addresses = addresses(shared);
+    if !*shared.names.is_cut_off.borrow() {
+        let inside = addresses_inside(shared);
+        addresses.retain(|address| !inside.contains(address));
+    }
+    addresses
+}
+
+async fn answer_on_host(shared: &Shared, responder: Arc<Responder>) {
+    let mut is_cut_off = shared.names.is_cut_off.subscribe();
+    loop {
+        let serving = serve(
+            Arc::clone(&responder),
+            addresses_on_host(shared),
+            shared.settings.dns.port,
+            shared.names.listeners.clone(),
+            Arc::new(|place| Listener::Host(place).stored_or(|| overlay_dns::bind(place))),
+        );
+        tokio::select! {
+            () = serving => return,
+            _ = is_cut_off.changed() => close_unwanted(shared),
+        }
+    }
 }
 
 /// Answers containers in the DNS server's own namespace, if it has one.

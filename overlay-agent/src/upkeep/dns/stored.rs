@@ -6,10 +6,7 @@ use std::{
     net::{SocketAddr, TcpListener, UdpSocket},
 };
 
-use overlay_datapath::bpf::{Pins, await_dns_server};
 use overlay_dns::Sockets;
-use overlay_model::chain;
-use tracing::debug;
 
 use crate::plumbing::{STORED_DNS_NAMESPACE, store};
 
@@ -49,43 +46,27 @@ impl Listener {
             .all(|name| matches!(store::get(name), Ok(Some(_))))
     }
 
-    pub(super) fn store(self, sockets: Sockets) -> io::Result<Sockets> {
+    pub(super) fn store(self, sockets: &Sockets) -> io::Result<()> {
         let [udp, tcp] = self.names();
         store::put(&udp, &sockets.0)?;
-        store::put(&tcp, &sockets.1)?;
-        Ok(sockets)
+        store::put(&tcp, &sockets.1)
     }
 
     pub(super) fn stored_or(
         self,
         bind: impl FnOnce() -> io::Result<Sockets>,
     ) -> io::Result<Sockets> {
-        self.stored()?.map_or_else(|| self.store(bind()?), Ok)
+        if let Some(sockets) = self.stored()? {
+            return Ok(sockets);
+        }
+        let sockets = bind()?;
+        self.store(&sockets)?;
+        Ok(sockets)
     }
 
     pub(super) fn close(self) {
         for name in self.names() {
             store::remove(&name);
-        }
-    }
-}
-
-/// How long a restart may take without a store, seconds. glibc repeats a query after this time.
-const RESTART_TIME_S: u32 = 5;
-
-/// Lives as long as the server. Without systemd, its sockets close with the agent. Docker's resolver would then say that
-/// services do not exist, so it only takes over when no restart is to be expected any more.
-pub(super) struct RestartGuard<'a>(pub(super) &'a Pins);
-
-impl Drop for RestartGuard<'_> {
-    fn drop(&mut self) {
-        if !store::exists()
-            && let Err(error) = await_dns_server(self.0, RESTART_TIME_S)
-        {
-            debug!(
-                error = chain(&error),
-                "queries will not wait for the next agent"
-            );
         }
     }
 }

@@ -52,6 +52,9 @@ const DOCKERS_LIFETIME: Duration = Duration::from_secs(10);
 const MOMENT: Duration = Duration::from_millis(100);
 const SILENCE: Duration = Duration::from_secs(1);
 
+/// The TTL of the names that Docker's resolver has itself, in seconds.
+const DOCKERS_TTL: u32 = 600;
+
 /// Reaches the engines' resolvers in the namespaces of containers. All methods block.
 pub trait EngineSockets: Debug + Send + Sync + 'static {
     /// A socket in the namespace that is connected to the resolver; `None` if there is no resolver.
@@ -158,6 +161,21 @@ impl Engines {
         // Some upstream resolvers have an address for every name.
         addresses.retain(|address| network.subnets.iter().any(|it| it.contains(address)));
         Ok(addresses)
+    }
+
+    /// Whether the engine has a name itself, and did not get this reply from an upstream resolver.
+    pub(super) async fn is_own(
+        &self,
+        client: &DnsClient,
+        name: &str,
+        reply: &[u8],
+    ) -> io::Result<bool> {
+        let question = wire::ask_for_addresses(name);
+        let Some(question) = question.filter(|_| wire::ttl(reply) == Some(DOCKERS_TTL)) else {
+            return Ok(false);
+        };
+        let known = self.ask_memory(client, &question).await?;
+        Ok(known.is_some_and(|it| wire::header::has_answers(&it)))
     }
 
     /// The reply to a query that Docker cannot forward. Old releases give none for a name that they lack. With those, the

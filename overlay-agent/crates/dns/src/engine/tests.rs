@@ -42,6 +42,8 @@ enum Behaviour {
     KnowAll(&'static [&'static [u8]], [u8; 4]),
     /// The same for one, but it takes long to look the name up, and reports that it cannot forward a signed query.
     KnowLate(&'static [u8], [u8; 4]),
+    /// Gets this address for the name from an upstream resolver.
+    Relay(&'static [u8], [u8; 4]),
     /// Asks this responder, as its client, and passes on the reply. Adds the number to the query's identifier.
     AskBack(Arc<OnceLock<Weak<Responder>>>, u8),
 }
@@ -135,11 +137,19 @@ impl Behaviour {
                 sleep(SILENCE + 3 * MOMENT).await;
                 Box::pin(Self::Know(name, address).reply(query)).await
             }
-            Self::KnowLate(..) if is_signed(&query) => reply(&query, SERVER_FAILURE, ""),
+            Self::KnowLate(..) | Self::Relay(..) if is_signed(&query) => {
+                reply(&query, SERVER_FAILURE, "")
+            }
+            Self::Relay(name, address) => Box::pin(Self::Know(name, address).reply(query)).await,
             Self::Know(name, address) if query[header::LENGTH..].starts_with(name) => {
                 let mut reply = reply(&query[..header::question_end(&query).unwrap()], 0, "");
                 (reply[7], reply[11]) = (1, 0);
-                [&reply, &b"\xc0\x0c\0\x01\0\x01\0\0\0\0\0\x04"[..], &address].concat()
+                [
+                    &reply,
+                    &b"\xc0\x0c\0\x01\0\x01\0\0\x02\x58\0\x04"[..],
+                    &address,
+                ]
+                .concat()
             }
             Self::Know(..) | Self::KnowLate(..) => pending().await,
             Self::AskBack(responder, change) => {
@@ -420,4 +430,28 @@ async fn the_engine_is_asked_by_the_clients_protocol_and_a_connection_serves_aga
         assert_eq!(reply, says(0, "all of it"));
     }
     assert_eq!(scene.asked(), (1, 0));
+}
+
+#[tokio::test]
+async fn dockers_copy_of_our_names_adds_none_to_the_zone() {
+    let (name, ours, other) = (b"\x04gone\0", [10, 1, 0, 222], [10, 9, 0, 7]);
+    for (engine, code) in [
+        (Behaviour::Know(name, ours), NO_SUCH_NAME),
+        (Behaviour::Know(name, other), 0),
+        (Behaviour::Relay(name, ours), 0),
+    ] {
+        let client = DnsClient {
+            is_dockers: true,
+            ..on(&[BLUE])
+        };
+        let scene = Scene::of(client, engine).await;
+
+        let query = wire::ask_for_addresses("gone").unwrap().message;
+        let reply = reply_of(&scene.responder, &query, Transport::Udp).await;
+
+        assert_eq!(
+            (reply[3] & 0xf, header::has_answers(&reply)),
+            (code, code == 0)
+        );
+    }
 }

@@ -152,6 +152,12 @@ pub(super) fn withheld(zone: &Zone, client: &DnsClient, name: &str) -> Vec<IpAdd
     holders.cloned().unwrap_or_default()
 }
 
+/// Whether an address is on one of the client's networks, and not that of an endpoint of this node.
+pub(super) fn is_remote(zone: &Zone, client: &DnsClient, address: IpAddr) -> bool {
+    let mut networks = client.networks.iter().filter_map(|vni| zone.names(*vni));
+    networks.any(|names| names.covers(address) && !names.is_local(address))
+}
+
 /// The full name of the service that a name stands for on the first of the client's networks that has the name, if that service
 /// has a virtual IP and a live task there.
 pub(super) fn live_service(zone: &Zone, client: &DnsClient, name: &str) -> Option<Arc<str>> {

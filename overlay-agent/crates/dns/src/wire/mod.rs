@@ -266,6 +266,11 @@ pub(super) fn addresses(reply: &[u8]) -> Vec<IpAddr> {
     records.filter_map(|record| record.data.ip_addr()).collect()
 }
 
+/// The TTL of a reply's first record, in seconds.
+pub(super) fn ttl(reply: &[u8]) -> Option<u32> {
+    Some(Message::from_vec(reply).ok()?.answers.first()?.ttl)
+}
+
 /// As much of a reply as the limit allows, marked as truncated: clients that do not come again over TCP make do with it.
 pub(super) fn shorten(reply: Vec<u8>, end: usize, limit: u16) -> Vec<u8> {
     let decoded = Message::from_vec(&reply).ok();

@@ -260,6 +260,13 @@ impl NetworkNames {
         Some(self.slots.get(&address)?.winner()?)
     }
 
+    /// Whether an endpoint of this node has the address.
+    pub(crate) fn is_local(&self, address: IpAddr) -> bool {
+        self.slots
+            .get(&address)
+            .is_some_and(|it| it.local.is_some())
+    }
+
     pub(crate) fn service_at(&self, address: IpAddr) -> Option<&Service> {
         self.vips.get(&address).map(|service| &**service)
     }

@@ -11,8 +11,9 @@ mod swarm;
 mod tests;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
+    net::IpAddr,
     path::{Path, PathBuf},
     time::{Duration, UNIX_EPOCH},
 };
@@ -99,6 +100,12 @@ impl Engine {
     pub async fn network(&self, name: &str) -> Result<Option<EngineNetwork>, EngineError> {
         let path = format!("/networks/{}", escaped(name));
         Ok(if_found(self.get(&path).await)?.map(replies::network))
+    }
+
+    /// The containers of all nodes whose names this host's resolver has learned from Docker's gossip, by their addresses on a network.
+    pub async fn resolvable(&self, network: &str) -> Result<BTreeSet<IpAddr>, EngineError> {
+        let path = format!("/networks/{}?verbose=true", escaped(network));
+        self.get(&path).await.map(replies::resolvable)
     }
 
     /// Creates a network. One that stands for a network of the cluster gets its addresses from the same driver.
@@ -256,7 +263,7 @@ impl Engine {
 }
 
 /// Sends a request and reads the whole reply; `null` if it is empty.
-async fn exchange(
+pub(crate) async fn exchange(
     socket: &Path,
     method: Method,
     target: &str,

@@ -384,6 +384,17 @@ fn mesh_port(port: &Port) -> Option<PortSpec> {
 }
 
 objects! {
+    VerboseNetwork { services: BTreeMap<String, GossipedService> }
+    GossipedService { tasks: Vec<GossipedTask> }
+    GossipedTask { "EndpointIP" => address: String }
+}
+
+pub(super) fn resolvable(found: VerboseNetwork) -> BTreeSet<IpAddr> {
+    let tasks = found.services.into_values().flat_map(|it| it.tasks);
+    tasks.filter_map(|task| task.address.parse().ok()).collect()
+}
+
+objects! {
     TaskReply {
         "ID" => id: String,
         "ServiceID" => service: String,

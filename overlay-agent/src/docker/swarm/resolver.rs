@@ -1,0 +1,161 @@
+//! Finds the networks for which Docker's resolver can replace the agent's DNS server, because it has all their names.
+//!
+//! It lacks what was created without Docker. It also lacks the containers of a node whose dockerd was started with a release before
+//! 0.6.0, because dockerd only asks for a driver's scope when it loads the plugin.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    future::pending,
+    mem,
+    sync::Arc,
+    time::Duration,
+};
+
+use overlay_docker::engine::Engine;
+use overlay_model::{Claim, ClusterView, NodeId, SHORT_ID, TaskState, Vni, chain};
+use tokio::time::{Instant, sleep, timeout_at};
+use tracing::debug;
+
+use crate::{agent::Agent, docker::waiting::changed, shared::Shared, swarm::known_claims};
+
+/// The time from a change to the comparison, in which Docker's gossip catches up with ours.
+const DELAY: Duration = Duration::from_secs(1);
+
+/// What each known address adds to that time, so that a large cluster spends the same share of a CPU.
+const DELAY_PER_ADDRESS: Duration = Duration::from_millis(1);
+
+/// The longest time between two inspections of a network whose names Docker lacks.
+const MAX_BACKOFF: Duration = Duration::from_mins(1);
+
+/// What Docker had of a network at the last inspection. That is slow on a dense host, so one task stands for all of its node.
+#[derive(Default)]
+struct Known {
+    nodes: BTreeSet<NodeId>,
+    endpoints: BTreeSet<String>,
+    /// While names are missing: the time of the next inspection, and the wait before it.
+    retry: Option<(Instant, Duration)>,
+}
+
+impl Known {
+    fn has(&self, (node, claim): &(NodeId, Claim)) -> bool {
+        self.endpoints.contains(&claim.endpoint)
+            || claim.task.is_some() && self.nodes.contains(node)
+    }
+
+    /// Asks Docker if necessary.
+    async fn has_all(
+        &mut self,
+        claims: &[(NodeId, Claim)],
+        engine: &Engine,
+        network: &str,
+    ) -> bool {
+        let is_due = self.retry.is_none_or(|(at, _)| at <= Instant::now());
+        if is_due && !claims.iter().all(|it| self.has(it)) {
+            let addresses = engine.resolvable(network).await.unwrap_or_else(|error| {
+                debug!(
+                    network,
+                    error = chain(&error),
+                    "could not inspect a network"
+                );
+                BTreeSet::new()
+            });
+            let found = claims
+                .iter()
+                .filter(|(_, it)| addresses.contains(&it.address));
+            (self.nodes, self.endpoints) =
+                found.map(|(node, it)| (*node, it.endpoint.clone())).unzip();
+            let wait = self
+                .retry
+                .map_or(DELAY, |(_, last)| MAX_BACKOFF.min(2 * last));
+            self.retry = Some((Instant::now() + wait, wait));
+        }
+        let has_all = claims.iter().all(|it| self.has(it));
+        if has_all {
+            self.retry = None;
+        }
+        has_all
+    }
+}
+
+/// Keeps [`crate::shared::Names::in_docker`] up to date.
+pub(super) async fn watch(agent: &Agent, engine: &Engine) -> Infallible {
+    let mut planes = agent.planes.clone();
+    loop {
+        let shared = planes
+            .borrow_and_update()
+            .as_ref()
+            .map(|it| Arc::clone(&it.shared));
+        let following = async {
+            match &shared {
+                Some(shared) => follow(agent, engine, shared).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            never = following => match never {},
+            () = changed(Some(&mut planes)) => {}
+        }
+    }
+}
+
+async fn follow(agent: &Agent, engine: &Engine, shared: &Shared) -> Infallible {
+    let mut zone = shared.names.zone.subscribe();
+    let mut networks: BTreeMap<Vni, Known> = BTreeMap::new();
+    shared.names.until_ready().await;
+    loop {
+        let addresses = zone.borrow().addresses().try_into().unwrap_or(u32::MAX);
+        sleep(DELAY + DELAY_PER_ADDRESS * addresses).await;
+        zone.mark_unchanged();
+        let Ok(access) = agent.access() else { continue };
+        let (claims, view) = (
+            known_claims(&access, shared).await,
+            access.view.borrow().clone(),
+        );
+        drop(access);
+        let mut here: BTreeMap<Vni, Vec<_>> = shared
+            .directory()
+            .iter()
+            .map(|it| (it.vni, Vec::new()))
+            .collect();
+        for (node, claim) in claims.into_iter().filter(|(_, it)| has_name(it)) {
+            here.entry(claim.vni)
+                .and_modify(|it| it.push((node, claim)));
+        }
+        let (mut before, mut verdicts) = (mem::take(&mut networks), BTreeMap::new());
+        for (vni, claims) in here {
+            let mut has_all = false;
+            if let Some(id) = with_dockers_services_alone(&view, vni) {
+                let known = networks
+                    .entry(vni)
+                    .or_insert(before.remove(&vni).unwrap_or_default());
+                has_all = known.has_all(&claims, engine, id).await;
+            }
+            verdicts.insert(vni, has_all);
+        }
+        (shared.names.in_docker).send_if_modified(|all| mem::replace(all, verdicts) != *all);
+        let change = changed(Some(&mut zone));
+        match networks.values().filter_map(|it| it.retry).min() {
+            Some((at, _)) => drop(timeout_at(at, change).await),
+            None => change.await,
+        }
+    }
+}
+
+/// An endpoint is named after its ID until its container runs.
+fn has_name(claim: &Claim) -> bool {
+    claim
+        .task
+        .is_none_or(|task| task.state == TaskState::Running)
+        && claim.endpoint.get(..SHORT_ID) != Some(&claim.name)
+}
+
+/// Docker's ID of a network, unless Docker lacks the network or one of its services.
+fn with_dockers_services_alone(view: &ClusterView, vni: Vni) -> Option<&str> {
+    let mut services = view
+        .services
+        .values()
+        .filter(|it| it.networks.contains_key(&vni));
+    let id = view.networks.get(&vni)?.docker_network()?;
+    services.all(|it| it.is_of_docker()).then_some(id)
+}

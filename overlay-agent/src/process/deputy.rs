@@ -1,0 +1,146 @@
+//! The deputy: a second process that does for Docker Swarm what an agent cannot do once it hangs or was killed.
+//!
+//! dockerd calls the driver when it starts and when it joins a swarm, and its own networks wait up to 30 s for each answer. So the deputy
+//! answers while the agent's heartbeat is missing. When the agent has ended, the deputy hands its DNS clients over to Docker's resolver.
+//!
+//! Its standard input has the heartbeat, and its standard output is the driver's socket.
+
+use std::{
+    fs::File,
+    io,
+    os::{
+        fd::{AsFd as _, OwnedFd},
+        unix::net,
+    },
+    process::Stdio,
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, bail};
+use overlay_docker::plugin::{self, Scope};
+use overlay_model::chain;
+use tokio::{
+    io::AsyncReadExt as _,
+    net::{UnixListener, unix::pipe},
+    task::{JoinSet, spawn_blocking},
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use crate::{plumbing::helper, upkeep::dns};
+
+/// The subcommand that calls [`deputise`].
+pub const DEPUTY: &str = "deputy";
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// After this time without a heartbeat, the agent counts as hanging.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// The agent's DNS sockets may close a moment later than the heartbeat's pipe.
+const CLOSING_TIME: Duration = Duration::from_millis(30);
+
+/// How long an agent that stops waits for its deputy. systemd logs a warning about a process that is left.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The agent's side.
+pub(super) struct Deputy {
+    stop: CancellationToken,
+    task: JoinSet<()>,
+}
+
+impl Deputy {
+    pub(super) fn start(listener: &UnixListener) -> Result<Self> {
+        let socket = listener.as_fd().try_clone_to_owned();
+        let socket = socket.context("could not duplicate the socket for Docker")?;
+        let stop = CancellationToken::new();
+        let stopping = stop.clone();
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            while let Err(error) = supervise(&socket, &stopping).await {
+                if stopping
+                    .run_until_cancelled(sleep(RETRY_INTERVAL))
+                    .await
+                    .is_none()
+                {
+                    return;
+                }
+                warn!(
+                    error = chain(&*error),
+                    "restarting the process that answers Docker if the agent hangs"
+                );
+            }
+        });
+        Ok(Self { stop, task })
+    }
+
+    /// The DNS server must have stopped.
+    pub(super) async fn stop(self) {
+        self.stop.cancel();
+        drop(timeout(STOP_TIMEOUT, self.task.join_all()).await);
+    }
+}
+
+async fn supervise(socket: &OwnedFd, stop: &CancellationToken) -> Result<()> {
+    let (heartbeat, receiver) = pipe::pipe()?;
+    let mut deputy = helper::command(DEPUTY)
+        .stdin(Stdio::from(receiver.into_nonblocking_fd()?))
+        .stdout(socket.try_clone()?)
+        .spawn()?;
+    loop {
+        tokio::select! {
+            // It only fails if the deputy has ended or hangs.
+            () = sleep(HEARTBEAT_INTERVAL) => drop(heartbeat.try_write(&[0])),
+            status = deputy.wait() => bail!("it has ended with {}", status?),
+            () = stop.cancelled() => break,
+        }
+    }
+    drop(heartbeat);
+    Ok(deputy.wait().await.map(drop)?)
+}
+
+/// Runs until the agent has ended, and Docker has all its answers.
+pub async fn deputise() -> Result<()> {
+    let mut heartbeat = pipe::Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?;
+    let socket = net::UnixListener::from(io::stdout().as_fd().try_clone_to_owned()?);
+    nix::unistd::dup2_stdout(File::create("/dev/null")?)?;
+    let address = socket.local_addr()?;
+    let path = address.as_pathname().context("the socket has no path")?;
+    let mut answering = JoinSet::new();
+    loop {
+        let beat = if let Ok(beat) = timeout(SILENCE, heartbeat.read_u8()).await {
+            beat
+        } else {
+            let (listener, returned) = (
+                UnixListener::from_std(socket.try_clone()?)?,
+                CancellationToken::new(),
+            );
+            answering.spawn(plugin::postpone(
+                listener,
+                path.to_owned(),
+                Scope::Swarm,
+                returned.clone(),
+            ));
+            let _returned = returned.drop_guard();
+            heartbeat.read_u8().await
+        };
+        if beat.is_err() {
+            break;
+        }
+        while let Some(answered) = answering.try_join_next() {
+            answered??;
+        }
+    }
+    // Without systemd, the next agent must find the socket closed.
+    drop(socket);
+    sleep(CLOSING_TIME).await;
+    spawn_blocking(dns::release_clients).await?;
+    Ok(answering
+        .join_all()
+        .await
+        .into_iter()
+        .collect::<io::Result<()>>()?)
+}
