@@ -112,7 +112,7 @@ fn main() -> ExitCode {
             println!("note: containers ran on {}", scene.docker);
             (test.run)(scene);
             scene.clear();
-            Ok(())
+            scene.hosts.check_dockers_logs()
         };
         (test.name.to_owned(), Box::new(run))
     };

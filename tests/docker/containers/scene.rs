@@ -42,7 +42,7 @@ const NOTHING_LEFT: &str =
 /// The hosts that all tests share.
 #[derive(Deserialize, Serialize)]
 pub(crate) struct Scene {
-    hosts: Hosts,
+    pub(crate) hosts: Hosts,
     /// The version of the engines.
     pub(crate) docker: String,
 }

@@ -29,8 +29,8 @@ const CONTAINERS: &str = "172.25.1.2 172.25.1.3 172.25.1.4 172.25.2.2 172.25.3.2
 /// Prints those of its arguments that answer.
 const PROBE: &str = r#"for to; do curl --silent --noproxy "*" --max-time 4 --output /dev/null $to && echo $to & done | sort"#;
 
-const TYPO: &str = "echo 'prot: 1' >/etc/overlay/agent.yaml";
-const NO_TYPO: &str = ": >/etc/overlay/agent.yaml";
+pub(crate) const TYPO: &str = "echo 'prot: 1' >/etc/overlay/agent.yaml";
+pub(crate) const NO_TYPO: &str = ": >/etc/overlay/agent.yaml";
 
 /// Docker waits 30 s for a silent driver.
 const OTHERS_WORK: &str =

@@ -4,12 +4,15 @@
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stdout, reason = "progress is for a terminal")]
 
+mod absent_agent;
 mod administrator;
 mod apps;
+mod dockers_needs;
 mod documents;
 mod harmless;
 mod host;
 mod manual;
+mod mesh;
 mod names;
 mod recovery;
 mod release;

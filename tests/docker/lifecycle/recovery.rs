@@ -57,11 +57,15 @@ impl Scene {
     }
 
     pub(crate) fn restore_here(&self, host: usize) {
+        self.unpack_backup(host);
+        self.force(host);
+    }
+
+    pub(crate) fn unpack_backup(&self, host: usize) {
         let restore = format!(
             "{STOP_DOCKER}; rm -rf /var/lib/docker/swarm; tar xf /share/swarm.tar -C /var/lib/docker; systemctl start docker"
         );
         self.sh(host, &restore);
-        self.force(host);
     }
 
     pub(crate) fn erase(&self, host: usize) {

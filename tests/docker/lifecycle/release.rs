@@ -4,15 +4,14 @@ use overlay_tests::{Binaries, debian::docker};
 
 use crate::{
     A, AGREED, B, C, CLIENTS, DEPLOY, INTERVAL, NAMES, SETTLED, Scene, named,
-    secrets::{Secrets, marks_in},
+    secrets::{STOP_AGENT, Secrets, marks_in},
 };
 
 const RECORD: &str = "docker config inspect overlay-ebpf";
 
-#[test]
-#[ignore = "`cargo xtask test package` makes the packages"]
-fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_and_a_restore() {
-    let mut scene = Scene::boot(&NAMES[..=C]);
+/// `None` for a release that cannot follow Docker's swarm.
+fn former_swarm(names: &[&str]) -> Option<Scene> {
+    let scene = Scene::boot(names);
     scene
         .0
         .share(&named("OVERLAY_FORMER_PACKAGE"), "former.deb")
@@ -24,9 +23,58 @@ fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_a
         .expect("the package");
     if scene.sh(A, "overlay --version").contains(" 0.1.") {
         println!("note: 0.1.0 cannot follow Docker's swarm");
-        return;
+        return None;
     }
     scene.0.form_docker_swarm().expect("Docker's swarm");
+    Some(scene)
+}
+
+#[test]
+#[ignore = "`cargo xtask test package` makes the packages"]
+fn queries_wait_for_the_agent_until_every_dockerd_has_restarted() {
+    const UPGRADE: &str = "apt-get install --yes /share/overlay.deb";
+    const RESTART: &str = "systemctl restart docker";
+    let Some(scene) = former_swarm(&NAMES[..=B]) else {
+        return;
+    };
+    scene.deploy_names();
+    scene.sh(
+        A,
+        "docker network create --attachable --driver overlay dockers",
+    );
+    let await_both_drivers = || {
+        scene.await_names();
+        scene.await_success(A, "docker rm --force control; docker run --detach --stop-signal KILL --name control --network dockers box:1");
+        scene.await_success(B, "docker run --rm --network dockers box:1 curl --retry 3 --retry-all-errors --max-time 2 control");
+    };
+
+    for (place, step) in [(B, UPGRADE), (B, RESTART), (A, UPGRADE)] {
+        scene.sh(place, step);
+        await_both_drivers();
+        scene.await_holding(true);
+        scene.assert_no_lookup_fails_during("systemctl restart overlay-agent");
+    }
+
+    scene.sh(A, RESTART);
+    await_both_drivers();
+    scene.await_holding(false);
+    let before = scene.answers();
+    scene.assert_no_lookup_fails_during(STOP_AGENT);
+    assert_eq!(scene.answers(), before);
+}
+
+#[test]
+#[ignore = "`cargo xtask test package` makes the packages"]
+fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_and_a_restore() {
+    let Some(mut scene) = former_swarm(&NAMES[..=C]) else {
+        return;
+    };
+    if Binaries::former()
+        .and_then(|it| it.precede(6))
+        .expect("a version")
+    {
+        scene.0.expect_port_conflict(8080).expect("a note");
+    }
     scene.sh(A, "docker node promote b");
     scene.sh(A, DEPLOY);
     scene.await_success(A, SETTLED);

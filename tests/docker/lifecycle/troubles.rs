@@ -232,6 +232,7 @@ fn mistakes_in_stacks(scene: &Scene) {
         ),
     );
     scene.await_success(B, "ss --listening --tcp --numeric | grep :5432");
+    scene.0.expect_port_conflict(5432).expect("a note");
     on_host(
         scene,
         A,

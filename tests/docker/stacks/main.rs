@@ -93,9 +93,13 @@ fn main() -> ExitCode {
                     comparison::run(scene, &story, number, u16::try_from(lane)?)
                 }
             };
-            outcome.map_err(|error| {
-                anyhow!("{error:#}\n{}\n{}", scene.task_errors(), scene.agent_logs())
-            })
+            scene
+                .hosts
+                .check_dockers_logs()
+                .and(outcome)
+                .map_err(|error| {
+                    anyhow!("{error:#}\n{}\n{}", scene.task_errors(), scene.agent_logs())
+                })
         };
         (name, Box::new(run))
     };

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::Hosts;
 use crate::{Binaries, process};
@@ -38,6 +38,11 @@ const SET_UP_DOCKER: &str = "mkdir -p /etc/systemd/system/docker.service.d
     printf '[Unit]\\nStartLimitIntervalSec=0\\n' >/etc/systemd/system/docker.service.d/often.conf
     echo nameserver 127.0.0.1 >/etc/resolv.conf
     systemctl enable --now docker";
+
+/// Prints dockerd's panics and failed binds, except for the ports of [`Hosts::expect_port_conflict`].
+const DOCKERS_FAULTS: &str = "touch /share/port-conflicts; log=$(journalctl --no-pager --output=cat --unit=docker)
+    grep -E '^panic|http: panic|^fatal error:|address already in use|failed to create proxy for port' <<<$log |
+        grep --invert-match --word-regexp --file=/share/port-conflicts || true";
 
 /// Where Docker keeps images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +93,28 @@ impl Hosts {
         let program = format!("CMD {}", serde_json::json!(program));
         let mut import = self[place].command(&["docker", "import", "--change", &program]);
         process::run(import.args(["/share/box.tar", IMAGE])).map(drop)
+    }
+
+    /// Fails if a host's dockerd has panicked, or could not bind a port.
+    pub fn check_dockers_log(&self, place: usize) -> Result<()> {
+        let faults = self[place].sh(DOCKERS_FAULTS)?;
+        ensure!(
+            faults.is_empty(),
+            "dockerd on {} has logged:\n{faults}",
+            self[place].name
+        );
+        Ok(())
+    }
+
+    /// The same for all hosts.
+    pub fn check_dockers_logs(&self) -> Result<()> {
+        self.on_each(|place| self.check_dockers_log(place))
+    }
+
+    /// For a port that the test itself keeps from dockerd.
+    pub fn expect_port_conflict(&self, port: u16) -> Result<()> {
+        self.sh(0, &format!("echo {port} >>/share/port-conflicts"))
+            .map(drop)
     }
 
     /// The version of the first host's Docker and its storage driver, as Docker reports them.

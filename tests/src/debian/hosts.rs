@@ -50,6 +50,8 @@ pub struct Booted {
     session: Session,
     tree: PathBuf,
     power_cuts: u32,
+    /// Whether a fault in dockerd's log fails a test at the end of a host.
+    checks_docker: bool,
 }
 
 impl Deref for Booted {
@@ -64,6 +66,8 @@ impl Deref for Booted {
 impl Drop for Booted {
     fn drop(&mut self) {
         if !thread::panicking() {
+            let checked = (0..self.count()).try_for_each(|place| self.check_before_end(place));
+            assert!(checked.is_ok(), "{checked:?}");
             return;
         }
         for host in &self.hosts.debians {
@@ -94,9 +98,12 @@ impl Index<usize> for Hosts {
 impl Booted {
     /// Boots hosts for a test, from the directory in the environment variable `tree`.
     pub fn for_test(tree: &str, names: &[&str], files: &[(PathBuf, &str)]) -> Result<Self> {
+        let checks_docker = tree == DOCKER_TREE;
         let tree = env::var_os(tree).with_context(|| format!("{tree} names no directory"))?;
         let session = Session::for_test()?;
-        Self::boot(session, Wiring::default(), tree.as_ref(), names, files)
+        let mut booted = Self::boot(session, Wiring::default(), tree.as_ref(), names, files)?;
+        booted.checks_docker = checks_docker;
+        Ok(booted)
     }
 
     /// Boots hosts with these names from the files of `tree`. Each sees copies of the files below `/share`, under the
@@ -131,11 +138,20 @@ impl Booted {
             session,
             tree: tree.to_owned(),
             power_cuts: 0,
+            checks_docker: false,
         })
+    }
+
+    fn check_before_end(&self, place: usize) -> Result<()> {
+        if self.checks_docker && self.processes[place].is_some() {
+            self.check_dockers_log(place)?;
+        }
+        Ok(())
     }
 
     /// Ends a host without a last packet. Its files stay.
     pub fn power_off(&mut self, place: usize) -> Result<()> {
+        self.check_before_end(place)?;
         self.power_cuts += 1;
         let label = format!("host-{}-{}", self[place].name, self.power_cuts);
         self.underlay.unplug(&self.session, place, &label)?;

@@ -81,7 +81,7 @@ const TIMEOUT: Duration = Duration::from_mins(45);
 /// That of the written and generated stacks.
 const TIMEOUT_OF_STACKS: Duration = Duration::from_hours(48);
 
-/// The kernel for tests that need ESP.
+/// The kernel for tests that need ESP or IPVS.
 pub(super) const WITH_ESP: &str = "6.12";
 
 /// Begins the names of these tests.
@@ -121,6 +121,15 @@ impl Machine {
             variables: Vec::new(),
             prefix: Vec::new(),
         }
+    }
+
+    fn for_docker(kernel: &str, timeout: Duration, program: PathBuf) -> Self {
+        let mut machine = Self::new(kernel, timeout, program);
+        machine.options.push("--memory=6G".to_owned());
+        // Docker's load balancers inherit forwarding from the machine's first network namespace, and not from their host.
+        let forwarding = "echo 1 >/proc/sys/net/ipv4/ip_forward; exec \"$@\"";
+        machine.prefix = ["sh", "-c", forwarding, "sh"].map(str::to_owned).into();
+        machine
     }
 
     fn guest(&self, name: &str, arguments: &[&str]) -> Result<Guest> {
@@ -254,12 +263,14 @@ pub(super) fn docker_swarm(kernel: &str, stacks: Stacks, filter: Option<&str>) -
         ),
         Stacks::Many => (TIMEOUT_OF_STACKS, &["--skip=usual::"]),
     };
-    let mut machine = Machine::new(kernel, timeout, built("stacks")?);
-    machine.options.push("--memory=6G".to_owned());
-    // Docker's load balancers inherit forwarding from the machine's first network namespace, and not from their host.
-    let forwarding = "echo 1 >/proc/sys/net/ipv4/ip_forward; exec \"$@\"";
-    machine.prefix = ["sh", "-c", forwarding, "sh"].map(str::to_owned).into();
+    let machine = Machine::for_docker(kernel, timeout, built("stacks")?);
     machine.guest("stacks", &[skipped, filter.as_slice()].concat())
+}
+
+/// The tests in which dockerd runs its own routing mesh.
+pub(super) fn routing_mesh(filter: Option<&str>) -> Result<Vec<Guest>> {
+    let machine = Machine::for_docker(WITH_ESP, TIMEOUT, built("lifecycle")?);
+    machine.tests(&listed(&machine.program)?, &["mesh::"], filter)
 }
 
 fn variable(name: &str, value: &Path) -> String {

@@ -78,6 +78,8 @@ pub(super) const FEATURES: &[&str] = &[
     "usual::the_example_runs",
     "usual::policies_of_the_example",
     "the_tutorial_runs_as_written",
+    "names_of_services_outlive_the_agent",
+    "are_left_to_dockerd",
     "a_purge_undoes_them",
     "an_unsuitable_host_keeps",
     "both_packages_have_the_same_files",

@@ -130,6 +130,7 @@ impl Suite {
                 "--test=stacks",
                 "--test=lifecycle",
                 "--test=package",
+                "--test=guests",
             ],
             Self::Stacks(_) => &["--test=stacks"],
             Self::DockerSwarm(..) => &["--test=stacks", "--test=guests"],
@@ -152,10 +153,10 @@ impl Suite {
             Self::Upgrade => format!("binary(=upgrade) - test({ENCRYPTED})"),
             // Those have no use for an earlier release.
             Self::Package => {
-                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(tasks::) - test(troubles::) - test(worker::) - test(harmless::) - test(rules::) - test(apps::)".to_owned()
+                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(tasks::) - test(troubles::) - test(worker::) - test(harmless::) - test(rules::) - test(apps::) - test(absent_agent::) - test(dockers_needs::) - test(mesh::)".to_owned()
             }
             Self::Engines(_) => "binary(=containers) + (binary(=stacks) & test(usual::)) \
-                + (binary(=lifecycle) - test(documents::) - test(release::) - test(apps::)) + (binary(=package) & test(contents::))"
+                + (binary(=lifecycle) - test(documents::) - test(release::) - test(apps::) - test(mesh::)) + (binary(=package) & test(contents::))"
                 .to_owned(),
             Self::Stacks(_) => "binary(=stacks) - test(usual::)".to_owned(),
             Self::Arm64(_) | Self::DockerSwarm(..) | Self::Vm(_) | Self::Cards(_) => "none()".to_owned(),
@@ -173,7 +174,7 @@ impl Suite {
         if let Self::Vm(kernel) | Self::Cards(kernel) | Self::DockerSwarm(_, kernel, _) = self {
             vm::fetch(kernel)?;
         }
-        if let Self::Upgrade = self {
+        if let Self::Upgrade | Self::Engines(_) = self {
             vm::fetch(guests::WITH_ESP)?;
         }
         Ok(())
@@ -233,6 +234,9 @@ impl Suite {
                     "OVERLAY_PLUGIN",
                     docker_plugin::make(&Binaries::find()?, tooling)?,
                 ));
+                if settings.extent != Extent::Quick {
+                    needs.guests.extend(guests::routing_mesh(filter)?);
+                }
             }
             Self::Stacks(release) => needs.files.extend(docker_swarm(release, tooling)?),
             Self::DockerSwarm(release, kernel, stacks) => {
