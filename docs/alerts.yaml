@@ -5,7 +5,7 @@ groups:
       - alert: OverlayAgentDown
         expr: up{job="overlay"} == 0
         for: 5m
-        annotations: {summary: "The agent of {{ $labels.instance }} does not answer. Packets flow, but names of services do not resolve there."}
+        annotations: {summary: "The agent of {{ $labels.instance }} does not answer. Packets flow, but no container can start on its networks there."}
       - alert: OverlayNodeDown
         expr: max by (job) (overlay_gossip_members{state="down"}) > 0
         for: 5m
