@@ -281,8 +281,8 @@ mod tests {
             ("192.168.128.0/17", [false, true, true]),
             ("172.19.128.0/17", [false; 3]),
         ] {
-            let uses = [(false, false), (false, true), (true, false)];
-            for ((has_endpoints, has_ports), stays) in uses.into_iter().zip(expected) {
+            let cases = [(false, false), (false, true), (true, false)];
+            for ((has_endpoints, has_ports), stays) in cases.into_iter().zip(expected) {
                 let users = PoolUsers {
                     has_endpoints,
                     has_ports,

@@ -53,7 +53,7 @@ impl Chains {
 
     pub(super) fn with_ours(&self, has_docker_run: bool) -> Self {
         let mut wanted = self.without_ours();
-        let isolates = self.isolation.is_some() && self.has_second_stage;
+        let has_both_stages = self.isolation.is_some() && self.has_second_stage;
         let end = wanted
             .end()
             .filter(|_| !self.is_administrators(has_docker_run));
@@ -71,7 +71,7 @@ impl Chains {
                 wanted.own.insert(OWN_KNOWN, vec![known.to_owned()]);
             }
             // Docker flushes the first chain when it starts. This keeps unpublished ports closed until the agent follows.
-            let isolated = isolates.then(|| format!("-j {}", ISOLATION[1]));
+            let isolated = has_both_stages.then(|| format!("-j {}", ISOLATION[1]));
             wanted.own.insert(
                 OWN_CHAIN,
                 isolated
@@ -84,7 +84,7 @@ impl Chains {
         if wanted.user.is_some() && !wanted.forward.contains(&format!("-j {DOCKER_USER}")) {
             wanted.forward.splice(0..0, jumps(DOCKER_USER));
         }
-        if isolates && let Some(rules) = &mut wanted.isolation {
+        if has_both_stages && let Some(rules) = &mut wanted.isolation {
             let end = rules.iter().position(|rule| rule == "-j RETURN");
             rules.insert(end.unwrap_or(rules.len()), isolation());
             // Published ports stay open at the host's addresses, where Docker's own containers reach them through its proxy.

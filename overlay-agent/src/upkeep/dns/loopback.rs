@@ -113,7 +113,7 @@ impl Servers {
     fn follow(&mut self, change: &EndpointChange) {
         match change {
             EndpointChange::Attached(endpoint) if endpoint.is_dockers => {
-                self.start(endpoint, false)
+                self.start(endpoint, false);
             }
             EndpointChange::Attached(endpoint) => self.check(endpoint),
             EndpointChange::Detached(endpoint) => self.stop_if_last(endpoint),
