@@ -25,10 +25,11 @@ fn is_left_to_docker(port: u16, protocol: &str) -> String {
 fn the_ports_of_dockers_mesh_are_left_to_dockerd() {
     let scene = Scene::installed(&NAMES[..=A]);
     scene.0.form_docker_swarm().expect("Docker Swarm");
+    // Ranges of up to 16 ports would be published port by port.
     scene.sh(A, &format!(
         "docker run --detach --name host --network host box:1; {NETWORK}
         {SERVICE} --name web --network ours --publish 8080:80 --publish 8080:80/udp --publish 53:80/udp \
-            --publish 40000-40009:80-89 --label overlay.publish='9080:80 9100-9109:80-89' box:1"
+            --publish 40000-40019:80-99 --label overlay.publish='9080:80 9100-9119:80-99' box:1"
     ));
     for port in [8080, 40_000, 9080, 9100] {
         scene.port(A, port).await_answer(AGREED).expect("an answer");
@@ -53,7 +54,7 @@ fn the_ports_of_dockers_mesh_are_left_to_dockerd() {
         }
         assert_eq!(
             scene.sh(A, "sysctl --values net.ipv4.ip_local_reserved_ports"),
-            "40000-40009"
+            "40000-40019"
         );
     }
 

@@ -501,11 +501,11 @@ fn nodes_may_only_reserve_ports_that_no_service_has_in_dockers_mesh() {
     let ours = web(
         1,
         "8080:80 8081:80",
-        &[("overlay.publish", "8081:80 9000-9009:80-89 9090:80")],
+        &[("overlay.publish", "8081:80 9000-9099:100-199 9190:80")],
     );
     let foreign = EngineService {
         id: "other".to_owned(),
-        ..web(3, "9005:80 9090:80/udp", &[])
+        ..web(3, "9005:80 9190:80/udp", &[])
     };
     let mut view = empty();
     let mut reserved = |services: &[EngineService]| -> Vec<u16> {
@@ -517,7 +517,7 @@ fn nodes_may_only_reserve_ports_that_no_service_has_in_dockers_mesh() {
         own.map(|it| it.published).collect()
     };
 
-    assert_eq!(reserved(&[ours.clone(), foreign]), [9090]);
-    assert_eq!(reserved(&[ours]), [9000, 9090]);
-    assert_eq!(reserved(&[web(1, "9090:80", &[])]), [0; 0]);
+    assert_eq!(reserved(&[ours.clone(), foreign]), [9190]);
+    assert_eq!(reserved(&[ours]), [9000, 9190]);
+    assert_eq!(reserved(&[web(1, "9190:80", &[])]), [0; 0]);
 }
