@@ -2,7 +2,8 @@
 
 use crate::{A, B, CLIENT, DRIVERS, NAMES, SERVICE, Scene, secrets::STOP_AGENT};
 
-/// Like nginx, it keeps its socket to the resolver until that fails. It prints the code of each reply for `web`.
+/// Like nginx, it keeps its socket to the resolver until that fails. It prints the TTL of each answer for `web`: 2 from
+/// the agent, and 600 from Docker's resolver.
 const PROXY: &str = r#"import socket, time
 while True:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as resolver:
@@ -12,7 +13,7 @@ while True:
             while True:
                 time.sleep(0.2)
                 resolver.send(b"id\1\0\0\1\0\0\0\0\0\0\5tasks\3web\0\0\1\0\1")
-                print(resolver.recv(512)[3] & 15, flush=True)
+                print(int.from_bytes(resolver.recv(512)[-10:-6], "big"), flush=True)
         except OSError:
             pass"#;
 
@@ -85,11 +86,11 @@ fn the_first_lookup_has_dockers_order(scene: &Scene) {
 fn a_kept_socket_returns_to_the_agent(scene: &Scene) {
     const LAST: &str = "docker logs --tail 1 proxy";
     scene.sh(A, &format!("docker run --detach --name proxy --network ours --entrypoint python3 box:1 -Sc '{PROXY}'"));
-    scene.await_success(A, &format!("{LAST} | grep -x 0"));
+    scene.await_success(A, &format!("{LAST} | grep -x 2"));
     scene.sh(A, STOP_AGENT);
-    scene.await_success(A, &format!("{LAST} | grep -vx 0"));
+    scene.await_success(A, &format!("{LAST} | grep -x 600"));
     scene.sh(A, "systemctl start overlay-docker.socket overlay-agent");
-    scene.await_success(A, &format!("{LAST} | grep -x 0"));
+    scene.await_success(A, &format!("{LAST} | grep -x 2"));
 }
 
 /// Only our driver shows a task its client.
