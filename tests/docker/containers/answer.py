@@ -17,9 +17,11 @@ def answer_packets():
     packets = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
     packets.bind(("::", 80))
     while True:
-        client = packets.recvfrom(1000)[1]
+        request, client = packets.recvfrom(1000)
+        # The testbed numbers its requests, and ignores an answer that does not repeat the number.
+        number = request if request.startswith(b"\0") else b""
         try:
-            packets.sendto(say(client), client)
+            packets.sendto(number + say(client), client)
         except PermissionError:
             pass  # An output rule has dropped the answer.
 
