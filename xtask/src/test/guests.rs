@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     architecture::Architecture,
-    build::Musl,
+    build::{self, Musl},
     files,
     package::{self, Programs},
     process, workspace,
@@ -268,9 +268,23 @@ pub(super) fn docker_swarm(kernel: &str, stacks: Stacks, filter: Option<&str>) -
 }
 
 /// The tests in which dockerd runs its own routing mesh.
-pub(super) fn routing_mesh(filter: Option<&str>) -> Result<Vec<Guest>> {
-    let machine = Machine::for_docker(WITH_ESP, TIMEOUT, built("lifecycle")?);
-    machine.tests(&listed(&machine.program)?, &["mesh::"], filter)
+///
+/// Docker stops a task two seconds after it has withdrawn it. In real time, an emulated agent needs longer to follow. So the clock
+/// of this machine counts instructions, and its package has optimised programs.
+pub(super) fn routing_mesh(settings: &Settings<'_>) -> Result<Vec<Guest>> {
+    let mut machine = Machine::for_docker(WITH_ESP, 2 * TIMEOUT, built("lifecycle")?);
+    let (names, parts) = (listed(&machine.program)?, ["mesh::"]);
+    if machine.tests(&names, &parts, settings.filter)?.is_empty() {
+        return Ok(Vec::new());
+    }
+    let programs = build::prebuilt_or(settings.tooling, build::agent)?;
+    let packages =
+        package::of_programs("optimised", workspace::root(), &programs, settings.tooling)?;
+    machine.options.push("--cpus=1".to_owned());
+    machine
+        .variables
+        .push(variable("OVERLAY_PACKAGE", &packages.deb));
+    machine.tests(&names, &parts, settings.filter)
 }
 
 fn variable(name: &str, value: &Path) -> String {

@@ -235,7 +235,7 @@ impl Suite {
                     docker_plugin::make(&Binaries::find()?, tooling)?,
                 ));
                 if settings.extent != Extent::Quick {
-                    needs.guests.extend(guests::routing_mesh(filter)?);
+                    needs.guests.extend(guests::routing_mesh(settings)?);
                 }
             }
             Self::Stacks(release) => needs.files.extend(docker_swarm(release, tooling)?),
