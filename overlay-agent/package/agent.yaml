@@ -46,6 +46,7 @@
 
 #outside:
 #  enabled: true                 # allow containers to reach the internet and this host
+#  gateway: overlay              # example: `docker` or `overlay`; a new Swarm host uses Docker's by default
 #  transit_pools: [250.111.0.0/16, "fd6f:7665:726c::/64"]  # example: by default, the agent chooses
 #  legacy_addresses: true        # example: the addresses of release 0.4.0, which an upgraded host keeps by default
 

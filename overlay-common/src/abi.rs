@@ -22,6 +22,10 @@ pub mod program {
     pub const FROM_LAYER3: &str = "from_layer3";
     /// TC egress of the host end of an endpoint that has a policy.
     pub const TO_CONTAINER: &str = "to_container";
+    /// TC ingress of a container's port of `docker_gwbridge`.
+    pub const FROM_BRIDGED: &str = "from_bridged";
+    /// TC egress of the same.
+    pub const TO_BRIDGED: &str = "to_bridged";
     /// XDP on the cards at which clients arrive, where their drivers can.
     pub const XDP_UNDERLAY: &str = "xdp_underlay";
 
@@ -49,7 +53,7 @@ pub mod program {
     pub const RELEASE: &str = "sock_release";
 
     /// The traffic control (TC) programs, in the order in which they are loaded.
-    pub const ALL: [&str; 8] = [
+    pub const ALL: [&str; 10] = [
         FROM_CONTAINER,
         FROM_UNDERLAY,
         FROM_TUNNEL,
@@ -58,6 +62,8 @@ pub mod program {
         TO_UNDERLAY,
         FROM_LAYER3,
         TO_CONTAINER,
+        FROM_BRIDGED,
+        TO_BRIDGED,
     ];
     /// The socket programs, which not every kernel supports.
     pub const SOCKET: [&str; 11] = [
@@ -187,6 +193,8 @@ pub mod map {
     pub const CONTACTED: &str = "CONTACTED";
     /// `u32` interface index → `Policy`.
     pub const POLICY: &str = "POLICY";
+    /// `u32` interface index → `BridgePort`.
+    pub const BRIDGE_PORT: &str = "BRIDGE_PORT";
     /// `EndpointKey` → `Identity`, in the networks in which an endpoint of this node has a policy.
     pub const IDENTITY: &str = "IDENTITY";
     /// `RuleKey` → `u64` set of ports.
@@ -203,7 +211,7 @@ pub mod map {
     pub const TRIAL: &str = "TRIAL";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 54] = [
+    pub const ALL: [&str; 55] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -258,6 +266,7 @@ pub mod map {
         RULE_EPOCH,
         FLOW_LOG,
         TRIAL,
+        BRIDGE_PORT,
     ];
 }
 

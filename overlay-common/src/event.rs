@@ -46,6 +46,10 @@ pub enum Hook {
     FromLayer3 = 7,
     /// `to_container`
     ToContainer = 8,
+    /// `from_bridged`
+    FromBridged = 9,
+    /// `to_bridged`
+    ToBridged = 10,
 }
 
 impl Hook {
@@ -61,6 +65,8 @@ impl Hook {
             6 => program::XDP_UNDERLAY,
             7 => program::FROM_LAYER3,
             8 => program::TO_CONTAINER,
+            9 => program::FROM_BRIDGED,
+            10 => program::TO_BRIDGED,
             _ => "unknown",
         }
     }

@@ -19,6 +19,16 @@ shared! {
         pub flags: u32,
     }
 
+    /// Value of `BRIDGE_PORT`, keyed by the interface index of a container's port of `docker_gwbridge`.
+    pub struct BridgePort [16] {
+        /// A list in `RULE` that allows the ports which Docker publishes for the container.
+        pub published: u64,
+        /// The host end of the container's endpoint whose policy and counters apply.
+        pub endpoint: u32,
+        /// Zero.
+        pub _reserved: u32,
+    }
+
     /// Value of `IDENTITY`, keyed by an address in a network: the names by which rules know it.
     pub struct Identity [24] {
         /// Its service, or else its container.

@@ -60,6 +60,18 @@ fn to_container(context: TcContext) -> Action {
     }
 }
 
+/// TC ingress of a container's port of `docker_gwbridge`.
+#[classifier]
+fn from_bridged(context: TcContext) -> Action {
+    run_at_bridge_port(context, Hook::FromBridged, context::redirect)
+}
+
+/// TC egress of the same.
+#[classifier]
+fn to_bridged(context: TcContext) -> Action {
+    run_at_bridge_port(context, Hook::ToBridged, context::receive)
+}
+
 /// TC ingress of the host's Ethernet devices, and of the gateway's far end.
 #[classifier]
 fn from_underlay(context: TcContext) -> Action {
@@ -213,6 +225,26 @@ fn run<S: Default + 'static>(
         let (slots, index) = unsafe { state::borrow() }?;
         decide(frame, slots, index)
     })
+}
+
+/// `send_back` turns a packet round at the program's device.
+#[inline(always)]
+#[expect(unsafe_code, reason = "a program borrows its slots once")]
+fn run_at_bridge_port(
+    context: TcContext,
+    hook: Hook,
+    send_back: impl FnOnce(u32) -> Action,
+) -> Action {
+    let mut frame = Frame(Skb::new(context));
+    // SAFETY: this consumes the program's context, so it is the only call. No program sends a copy to a port of a bridge.
+    let Ok((slots, _)) = (unsafe { state::borrow() }) else {
+        return TC_ACT_SHOT;
+    };
+    match hook::bridged::decide(&mut frame, hook, slots) {
+        Outcome::Deliver => TC_ACT_UNSPEC,
+        Outcome::Return => send_back(frame.0.ifindex()),
+        Outcome::Drop => TC_ACT_SHOT,
+    }
 }
 
 /// Runs a TC program. An error is the reason to drop the packet.

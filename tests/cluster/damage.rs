@@ -58,9 +58,10 @@ const LOCK: &str = "swarm/lock.json";
 const ENDPOINT: &str = "endpoints/ID.json";
 
 /// Files that every node can do without.
-const OTHERS: [&str; 5] = [
+const OTHERS: [&str; 6] = [
     "data.lock",
     "endpoints/resting",
+    "gateway",
     "legacy-addresses",
     "swarm/encryption.json",
     "swarm/sealed.backup",

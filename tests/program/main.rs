@@ -1,6 +1,7 @@
 //! Each program run by the kernel (`BPF_PROG_TEST_RUN`) on packets made here, with all counters compared
 //! after every packet.
 
+mod bridged;
 mod cache;
 mod encrypted;
 mod fixture;

@@ -24,7 +24,7 @@ fn ceiling(program: &str) -> u32 {
         "from_underlay" => 138_000,
         "from_tunnel" => 110_000,
         "from_layer3" => 59_000,
-        "to_container" => 23_000,
+        "to_container" | "from_bridged" | "to_bridged" => 23_000,
         _ => 17_000,
     }
 }

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use overlay_api::{ApiError, refusals, types::AttachRequest};
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{
-    Attachment, ClusterService, ClusterView, PublishedPort, ServiceId, SourceCheck,
+    Attachment, ClusterService, ClusterView, GatewayChoice, PublishedPort, ServiceId, SourceCheck,
     policy::EndpointPolicy,
 };
 use tokio::time::timeout;
@@ -110,6 +110,7 @@ fn set_up(
 
     owner.settle_pools();
     let allocation = owner.allocate(&request.network, &request.addresses, request.mac)?;
+    let gateway = owner.choose_gateway(request, &allocation)?;
     let addresses: Vec<_> = allocation.chosen.addresses().collect();
     let ports = request.options.ports.iter().cloned().map(Into::into);
     let ports = owner.reserve_ports(ports, &allocation.chosen)?;
@@ -130,6 +131,7 @@ fn set_up(
         &pair,
         namespace,
     );
+    let attachment = with_gateway(attachment, gateway, request);
     let connected = configured.and_then(|()| owner.connect(attachment));
     if connected.is_err() {
         owner.remove_interface(&pair);
@@ -179,6 +181,9 @@ fn attachment(
         encrypted: allocation.network.encrypted,
         is_dockers: request.id.is_some(),
         search_order: overlay_model::SearchOrder::default(),
+        gateway: None,
+        docker_ports: Vec::new(),
+        bridge_port: None,
         transit: allocation.transit,
         is_unchecked: source_check == SourceCheck::Off,
         groups: BTreeSet::new(),
@@ -187,6 +192,22 @@ fn attachment(
             ..request.inherited.clone()
         },
     }
+}
+
+fn with_gateway(
+    mut attachment: Attachment,
+    gateway: Option<GatewayChoice>,
+    request: &AttachRequest,
+) -> Attachment {
+    attachment.gateway = gateway;
+    if let Some(joining) = request
+        .joining
+        .as_ref()
+        .filter(|_| attachment.has_docker_gateway())
+    {
+        attachment.docker_ports.clone_from(&joining.ports);
+    }
+    attachment
 }
 
 /// 64 random hexadecimal digits.

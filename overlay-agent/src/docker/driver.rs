@@ -25,7 +25,10 @@ use overlay_docker::{
     },
     plugin::{Driver, DriverError},
 };
-use overlay_model::{ClusterNetwork, MacAddress, Place, SHORT_ID, Vni, policy::EndpointPolicy};
+use overlay_model::{
+    ClusterNetwork, Joining, MacAddress, Occasion, Place, PortRequest, SHORT_ID, Vni,
+    policy::EndpointPolicy,
+};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, mpsc},
@@ -43,7 +46,7 @@ use super::{
         policies::{self, Labelled},
         starting::Starting,
     },
-    host,
+    host, host_binding,
     networks::adoption::{difference, is_of_one_host},
     refused::CANNOT_START,
     swarm::{self, membership::Invited},
@@ -113,6 +116,8 @@ pub(super) struct DockerDriver {
     pub(super) labelled: Labelled,
     /// The namespaces of containers whose ports come from a label. Docker cannot revoke these ports.
     pub(super) ports_by_label: Mutex<BTreeSet<PathBuf>>,
+    /// The namespaces of the containers that are known to run, by identifier.
+    pub(super) running: Mutex<BTreeMap<String, PathBuf>>,
     /// The endpoints whose containers ran when the connection to Docker ended, until Docker lists its containers again.
     pub(super) ran_before: Mutex<BTreeSet<String>>,
     /// The namespaces and networks of starting tasks that are on Docker's ingress network, by endpoint.
@@ -339,8 +344,27 @@ impl DockerDriver {
             Some(policy) => policy,
             None => policies::pending(self, &namespace).await,
         };
-        self.attach(&call.id, &record, namespace.clone(), policy)
+        let is_running = self
+            .running
+            .lock()
+            .values()
+            .any(|known| *known == namespace);
+        let occasion = if is_running {
+            Occasion::Connect
+        } else {
+            Occasion::Start
+        };
+        let joining = Joining {
+            service_targets: starting
+                .as_ref()
+                .map(Starting::service_targets)
+                .unwrap_or_default(),
+            ..joining(occasion, &call.ports())
+        };
+        self.attach(&call.id, &record, namespace.clone(), policy, joining)
             .await?;
+        let endpoint = plane.shared.directory().get(&call.id).cloned();
+        let has_docker_gateway = endpoint.is_some_and(|it| it.has_docker_gateway());
         if let Some(starting) = starting {
             if let Some(networks) = starting.closable() {
                 let closing = (namespace, networks);
@@ -360,7 +384,12 @@ impl DockerDriver {
         };
         let sent = self.moves.send(moved);
         sent.map_err(|_closed| ApiError::unavailable("the agent is stopping"))?;
-        Ok(joined(&network, &record, interface))
+        let mut joined = joined(&network, &record, interface);
+        if has_docker_gateway {
+            // Docker then adds an interface on its own gateway, unless another network has one.
+            (joined.gateway, joined.gateway_ipv6) = (None, None);
+        }
+        Ok(joined)
     }
 
     /// Docker gives no address to two endpoints of a host. So it has given up the endpoints that still have these addresses, without telling the
@@ -388,6 +417,7 @@ impl DockerDriver {
         record: &EndpointRecord,
         namespace: PathBuf,
         policy: EndpointPolicy,
+        joining: Joining,
     ) -> Result<(), ApiError> {
         let request = AttachRequest {
             netns: namespace,
@@ -397,6 +427,7 @@ impl DockerDriver {
             mac: record.mac,
             id: Some(id.to_owned()),
             inherited: policy,
+            joining: Some(joining),
             ..AttachRequest::default()
         };
         match self.scope {
@@ -507,7 +538,7 @@ impl Driver for DockerDriver {
         self: Arc<Self>,
         call: ProgramExternalConnectivity,
     ) -> Result<(), DriverError> {
-        let ports = call.ports();
+        let ports = host_binding::apply(&self.records, call.ports());
         if ports.is_empty() {
             return Ok(());
         }
@@ -522,7 +553,20 @@ impl Driver for DockerDriver {
     }
 
     async fn describe_endpoint(self: Arc<Self>, call: EndpointCall) {
+        // The container must not start before its policy extends to Docker's gateway, also if the agent has just restarted.
+        let Ok(plane) = self.plane().await else {
+            return;
+        };
         moves::finish_before_start(&self, &call.id).await;
+        let endpoint = plane.shared.directory().get(&call.id).cloned();
+        if endpoint.is_some_and(|it| it.has_docker_gateway())
+            && let Err(error) = self
+                .agent
+                .amend(call.id.clone(), Amendment::BridgePort)
+                .await
+        {
+            warn!(%error, "could not watch a container's interface on Docker's gateway; will retry when it runs");
+        }
         let Some((namespace, networks)) = self.closing.lock().get(&call.id).cloned() else {
             return;
         };
@@ -554,6 +598,15 @@ impl Driver for DockerDriver {
         }
         // After a failed join there is no other call.
         self.disconnect(call.id).await;
+    }
+}
+
+pub(super) fn joining(occasion: Occasion, ports: &[PortRequest]) -> Joining {
+    let ports = ports.iter().map(|port| port.spec.at(0)).collect();
+    Joining {
+        occasion,
+        ports,
+        service_targets: Vec::new(),
     }
 }
 

@@ -18,6 +18,7 @@ mod containers;
 mod driver;
 mod events;
 mod host;
+mod host_binding;
 mod labels;
 mod networks;
 mod refused;
@@ -120,6 +121,7 @@ fn start(listener: UnixListener, agent: Arc<Agent>, records: Arc<Records>, tasks
         restarts: Mutex::default(),
         offers: Mutex::default(),
         ports_by_label: Mutex::default(),
+        running: Mutex::default(),
         ran_before: Mutex::default(),
         closing: Mutex::default(),
         inspected_networks: Mutex::default(),

@@ -10,6 +10,7 @@ mod datapath;
 mod docker_swarm;
 mod encryption;
 pub(crate) mod engine;
+mod gateway;
 mod host;
 mod interface_counters;
 mod names;
@@ -176,6 +177,7 @@ fn this_host(
     checks.push(host::neighbours(shared));
     checks.push(host::source_ports());
     checks.extend(outside::access(shared));
+    checks.extend(gateway::checks(shared));
     checks.extend(addresses::transit(shared));
     checks.extend(outside::large_receive_offload());
     checks.extend(encryption::encryption(shared));

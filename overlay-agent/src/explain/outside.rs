@@ -6,12 +6,12 @@ use overlay_datapath::{
     bpf::KernelInspector,
     control::{Inspect as _, Key, OperationError, Row},
 };
-use overlay_model::{InterfaceEntry, chain, is_link_local};
+use overlay_model::{Attachment, InterfaceEntry, chain, is_link_local};
 
 use super::{host::HostRoute, published, query::Query, steps::Steps};
 use crate::{
     doctor,
-    plumbing::{DNS_ADDRESSES, DNS_PORT, GATEWAY_NAME, host_address},
+    plumbing::{DNS_ADDRESSES, DNS_PORT, GATEWAY_NAME, docker_gateway, host_address},
     shared::Shared,
 };
 
@@ -25,6 +25,18 @@ pub(super) fn walk(
 ) -> Result<bool, OperationError> {
     let destination = query.destination.address;
     let network = &query.network.name;
+    let is_for_gateway =
+        query.network.gateways.contains(&destination) || DNS_ADDRESSES.contains(&destination);
+    let endpoint = query.source.endpoint.as_ref();
+    if let Some(endpoint) = endpoint.filter(|it| it.has_docker_gateway() && !is_for_gateway) {
+        return through_docker(shared, inspector, query, endpoint, steps);
+    }
+    if let Some(reason) = endpoint.and_then(|it| it.gateway?.exception()) {
+        steps.note(
+            "way out",
+            format!("the container does not use Docker's gateway, because {reason}"),
+        );
+    }
     if inspector.get(&Key::Node(()))?.is_none() {
         let why = match &shared.summary().gateway_error {
             Some(error) => error.clone(),
@@ -90,15 +102,61 @@ pub(super) fn walk(
             query.source.address
         ),
     );
-    through_host(shared, inspector, query, transit, steps)
+    through_host(shared, inspector, query, (transit, GATEWAY_NAME), steps)
 }
 
-/// The routes and rules of the host, and its published ports.
+fn through_docker(
+    shared: &Shared,
+    inspector: &KernelInspector,
+    query: &Query,
+    endpoint: &Attachment,
+    steps: &mut Steps,
+) -> Result<bool, OperationError> {
+    let destination = query.destination.address;
+    steps.pass(
+        "route",
+        format!(
+            "{destination} is outside the subnets of network {}",
+            query.network.name
+        ),
+    );
+    let all: Vec<_> = shared
+        .directory()
+        .all_of_path(&endpoint.netns)
+        .cloned()
+        .collect();
+    let ports = all.iter().filter_map(|it| it.bridge_port.as_ref());
+    let mut addresses = ports.flat_map(|port| &port.addresses);
+    let Some(own) = addresses.find(|it| it.is_ipv4() == destination.is_ipv4()) else {
+        steps.note(
+            "way out",
+            "through a network of another driver, which this command cannot follow",
+        );
+        return Ok(true);
+    };
+    steps.pass(
+        "way out",
+        format!(
+            "through Docker's gateway ({}), from {own}",
+            docker_gateway::NAME
+        ),
+    );
+    through_host(
+        shared,
+        inspector,
+        query,
+        (*own, docker_gateway::NAME),
+        steps,
+    )
+}
+
+/// The routes and rules of the host, and its published ports. `source` is the container's address as the host sees it, and
+/// the interface at which its packets arrive.
 fn through_host(
     shared: &Shared,
     inspector: &KernelInspector,
     query: &Query,
-    transit: IpAddr,
+    source: (IpAddr, &str),
     steps: &mut Steps,
 ) -> Result<bool, OperationError> {
     let pools = shared.transit_pools().unwrap_or_default();
@@ -128,8 +186,11 @@ fn through_host(
         // For `from`, a container has the address of its node.
         return published::serve(shared, inspector, client, port, found, steps);
     }
+    if route.is_local && published::is_dockers(shared, port, steps) {
+        return Ok(true);
+    }
     let device = (!route.is_local).then_some(route.link.name.as_str());
-    Ok(match doctor::dropping_rule(pools, transit, port, device) {
+    Ok(match doctor::dropping_rule(pools, source, port, device) {
         Some(rule) => steps.stop("firewall", format!("dropped by {rule}")),
         None => true,
     })

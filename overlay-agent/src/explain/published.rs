@@ -7,7 +7,7 @@ use overlay_datapath::{
     bpf::{KernelInspector, SNAT_IPV4, SNAT_IPV6, program_name},
     control::{Hook, Inspect as _, OperationError, Program, Row, Table},
 };
-use overlay_model::{DirectPath, Place, PortEntry, PortKey, Protocol};
+use overlay_model::{DirectPath, Place, PortEntry, PortKey, Protocol, PublishedPort};
 
 use super::{
     host,
@@ -54,15 +54,28 @@ pub(super) fn explain(
         );
     }
     let mut steps = Steps::default();
-    let found = walk(shared, inspector, client, port, &mut steps)
-        .map_err(|error| ApiError::internal(&error))?;
+    let internal = |error| ApiError::internal(&error);
+    steps.pass(
+        "address",
+        format!(
+            "{} is a local address of this host (routing table `local`)",
+            port.address
+        ),
+    );
+    let is_dockers =
+        find(inspector, port).map_err(internal)?.is_none() && is_dockers(shared, port, &mut steps);
+    let found = if is_dockers {
+        None
+    } else {
+        walk(shared, inspector, client, port, &mut steps).map_err(internal)?
+    };
     let desired = shared.desired();
     let network = found.and_then(|entry| desired.network_by_vni(entry.vni));
     Ok(Explanation {
         source: client.to_string(),
         destination: format!("port {}/{} at {}", port.port, port.protocol, port.address),
         network: network.map_or_else(String::new, |known| known.network.name.clone()),
-        arrives: found.is_some(),
+        arrives: is_dockers || found.is_some(),
         steps: steps.into_vec(),
     })
 }
@@ -76,12 +89,16 @@ fn walk(
     steps: &mut Steps,
 ) -> Result<Option<PortEntry>, OperationError> {
     let address = port.address;
-    steps.pass(
-        "address",
-        format!("{address} is a local address of this host (routing table `local`)"),
-    );
     let Some(published) = find(inspector, port)? else {
-        let detail = format!("{port} is not published, so the packet goes to the host itself");
+        let directory = shared.directory();
+        let mut of_docker = directory.iter().flat_map(|it| &it.docker_ports);
+        let exception = if of_docker.any(|it| it.published == 0) {
+            ", unless Docker has chosen it for a container (see `docker ps`)"
+        } else {
+            ""
+        };
+        let detail =
+            format!("{port} is not published, so the packet goes to the host itself{exception}");
         steps.stop("port", detail);
         return Ok(None);
     };
@@ -106,6 +123,31 @@ fn walk(
         return Ok(None);
     };
     Ok((route.is_local || has_program(inspector, &route, steps)?).then_some(entry))
+}
+
+/// Whether Docker's gateway publishes a port for one of our containers; the steps then say so.
+pub(super) fn is_dockers(shared: &Shared, port: PortKey, steps: &mut Steps) -> bool {
+    let is_it = |it: &PublishedPort| {
+        it.protocol == port.protocol
+            && it.ports().contains(&port.port)
+            && it
+                .address
+                .is_none_or(|at| at.is_unspecified() || at == port.address)
+    };
+    let directory = shared.directory();
+    let Some(endpoint) = directory
+        .iter()
+        .find(|it| it.docker_ports.iter().any(is_it))
+    else {
+        return false;
+    };
+    let name = &endpoint.name;
+    steps.pass("port", format!("Docker publishes {port} for {name}"));
+    steps.note(
+        "firewall",
+        "Docker's rules and the host's apply, as for a container on Docker's overlay driver; they are not checked",
+    );
+    true
 }
 
 /// The published port or range that contains a port.

@@ -44,6 +44,8 @@ pub(crate) enum Amendment {
     LoseGateway {
         has_docker_ports: bool,
     },
+    /// Docker may have given its container an interface on `docker_gwbridge`, or removed one.
+    BridgePort,
     SourceCheck(SourceCheck),
     Policy(Box<EndpointPolicy>),
     /// Sets the multicast groups that its interface has joined.
@@ -93,6 +95,10 @@ impl Owner {
             Amendment::LoseGateway { has_docker_ports } => {
                 return self.lose_gateway(present, has_docker_ports);
             }
+            Amendment::BridgePort => {
+                self.follow_bridge_port(&present)?;
+                return Ok(self.shared.directory().get(id).cloned().unwrap_or(present));
+            }
             Amendment::SourceCheck(check) => self.updated(Attachment {
                 is_unchecked: check == SourceCheck::Off,
                 ..(*present).clone()
@@ -114,7 +120,7 @@ impl Owner {
         updated.map_err(|error| refused(&error)).map(|()| amended)
     }
 
-    fn save_amended(
+    pub(super) fn save_amended(
         &mut self,
         present: Arc<Attachment>,
         mut amended: Attachment,
@@ -123,10 +129,17 @@ impl Owner {
         if amended == *present {
             return Ok(present);
         }
+        if amended.has_docker_gateway() && amended.has_clients() && !present.has_clients() {
+            self.add_reply_routes(&amended);
+        }
         let amended = Arc::new(amended);
         let saved = self.store.save(&amended);
         // Rules take effect even if the disk is full, and they know a task by its service.
-        if saved.is_ok() || amended.policy != present.policy || amended.service != present.service {
+        if saved.is_ok()
+            || amended.policy != present.policy
+            || amended.service != present.service
+            || amended.bridge_port != present.bridge_port
+        {
             self.note_saved(&amended, saved.as_ref().err().map(|error| chain(error)));
             let written = self.reconciler.update_policies([&*amended]);
             self.finish_policies(written);

@@ -141,6 +141,7 @@ impl Owner {
     /// Removes as much of an endpoint as possible.
     pub(super) fn disconnect(&mut self, attachment: &Attachment) -> Result<(), DetachError> {
         self.hand_over_default(attachment);
+        self.hand_over_bridge_port(attachment);
         let connection = self.reconciler.remove(attachment);
         let interface = &attachment.host_interface;
         let device = self

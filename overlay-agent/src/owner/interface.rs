@@ -66,7 +66,11 @@ impl Owner {
     ) -> Result<(), ApiError> {
         self.reconciler
             .plumbing()
-            .configure_pair(pair, namespace, &config(allocation, is_task))
+            .configure_pair(
+                pair,
+                namespace,
+                &config(allocation, Outside::of(allocation, is_task)),
+            )
             .map_err(|error| refused(&error))
     }
 
@@ -159,7 +163,13 @@ impl Owner {
             mtu: present.mtu,
             transit: present.transit,
         };
-        let mut config = config(&allocation, present.service.is_some());
+        let outside = match (present.has_docker_gateway(), present.has_clients()) {
+            // Routing rules slow down all of the container's packets.
+            (true, false) => return Ok(config(&allocation, Outside::None)),
+            (true, true) => Outside::Replies,
+            (false, _) => Outside::of(&allocation, present.service.is_some()),
+        };
+        let mut config = config(&allocation, outside);
         // The container may also be on the bridge that has the host's address.
         let gateway = present
             .ipv4
@@ -187,8 +197,27 @@ impl Owner {
     }
 }
 
-/// The configuration of an endpoint's interface. `is_task`: the endpoint belongs to a service.
-fn config(allocation: &Allocation, is_task: bool) -> InterfaceConfig {
+/// Which packets to the outside leave through an endpoint's interface.
+#[derive(Clone, Copy)]
+enum Outside {
+    All,
+    /// Those to the clients of published ports.
+    Replies,
+    None,
+}
+
+impl Outside {
+    /// With our gateway. `is_task`: the endpoint belongs to a service.
+    fn of(allocation: &Allocation, is_task: bool) -> Self {
+        match (allocation.network.internal, is_task) {
+            (false, _) => Self::All,
+            (true, true) => Self::Replies,
+            (true, false) => Self::None,
+        }
+    }
+}
+
+fn config(allocation: &Allocation, outside: Outside) -> InterfaceConfig {
     let chosen = allocation.chosen;
     let subnets = allocation.network.network.subnets.iter().copied();
     let is_own = |subnet: &IpNet| chosen.addresses().any(|address| subnet.contains(&address));
@@ -199,17 +228,16 @@ fn config(allocation: &Allocation, is_task: bool) -> InterfaceConfig {
         ..InterfaceConfig::default()
     };
     match allocation.transit {
-        Some(_) => with_gateway_routes(config, allocation, is_task),
+        Some(_) => with_gateway_routes(config, allocation, outside),
         None => config,
     }
 }
 
-/// Routes through the network's gateway: to this node's DNS, and to everything else unless the network is internal.
-/// In an internal network a task still replies to outside clients of its service's published ports.
+/// Routes through the network's gateway: to this node's DNS, and to the outside.
 fn with_gateway_routes(
     mut config: InterfaceConfig,
     allocation: &Allocation,
-    is_task: bool,
+    outside: Outside,
 ) -> InterfaceConfig {
     let network = &allocation.network.network;
     for own in allocation.chosen.addresses() {
@@ -226,10 +254,10 @@ fn with_gateway_routes(
             config.silent_gateways.push(gateway);
         }
         config.via.push((dns.into(), gateway));
-        if !allocation.network.internal {
-            config.via.push((everywhere(own), gateway));
-        } else if is_task {
-            config.reply_routes.push((everywhere(own), gateway));
+        match outside {
+            Outside::All => config.via.push((everywhere(own), gateway)),
+            Outside::Replies => config.reply_routes.push((everywhere(own), gateway)),
+            Outside::None => {}
         }
     }
     config

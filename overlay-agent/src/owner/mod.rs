@@ -4,9 +4,12 @@
 pub(crate) mod addresses;
 mod allocation;
 mod amend;
+mod bridge_port;
 mod connection;
 mod edge;
 mod error;
+mod gateway_choice;
+mod gateway_record;
 mod interface;
 mod open_connections;
 mod policies;

@@ -41,10 +41,18 @@ impl OpenConnections for SocketLists {
         for (protocol, list) in [Protocol::Tcp, Protocol::Udp].into_iter().zip(lists) {
             for connection in connections(&list) {
                 let Connection { own, peer, .. } = connection;
-                if !endpoint.addresses().any(|address| address == own.ip()) {
+                let port = endpoint.bridge_port.as_ref();
+                let opener = if endpoint.addresses().any(|address| address == own.ip()) {
+                    opener(&connection, endpoint, network, protocol)
+                } else if port.is_none_or(|port| !port.addresses.contains(&own.ip())) {
                     continue;
-                }
-                let opener = opener(&connection, endpoint, network, protocol);
+                } else if connection.is_accepted
+                    || is_dockers_target(endpoint, protocol, own.port())
+                {
+                    Opener::Peer
+                } else {
+                    Opener::Endpoint
+                };
                 let error = match self.0.register((endpoint, protocol), (own, peer), opener) {
                     Ok(true) => continue,
                     Ok(false) => "the table of connections is full".to_owned(),
@@ -73,6 +81,12 @@ fn connections(list: &str) -> Vec<Connection> {
             is_accepted: listening.contains(&socket.local.port()),
         })
         .collect()
+}
+
+/// A UDP server may connect a socket to each client, and then has none that listens.
+fn is_dockers_target(endpoint: &Attachment, protocol: Protocol, port: u16) -> bool {
+    let mut published = endpoint.docker_ports.iter().map(targets);
+    published.any(|ports| ports.contain(Ports::Range(protocol, port, port)))
 }
 
 fn opener(

@@ -9,7 +9,7 @@ use overlay_model::{
 
 use super::{Owner, interface::gateway_of};
 use crate::{
-    plumbing::routes,
+    plumbing::{docker_gateway, routes},
     problems::{Kind, Problem},
     shared::Directory,
 };
@@ -145,8 +145,9 @@ impl Owner {
         desired.network_by_vni(task.vni).is_some_and(|known| {
             let addresses = task.addresses();
             let gateways = addresses.filter_map(|own| gateway_of(&known.network, own));
+            let bridge = docker_gateway::subnet();
             self.change_routes(task, |socket| {
-                routes::add_udp_replies(socket, task, gateways, ports)
+                routes::add_udp_replies(socket, task, gateways, ports, bridge)
             })
         })
     }

@@ -221,6 +221,8 @@ fn take_over(
     (shared.dns_namespace, shared.problems) = (dns_namespace, listeners.problems);
     shared.probe_namespace = probe_namespace;
     let shared = Arc::new(shared);
+    shared.summary_mut().host_gateway =
+        super::gateway_choice::of_host(&shared.settings, &directory)?;
     *shared.directory_mut() = directory;
     shared.summary_mut().programmed = programmed;
     shared.summary_mut().has_probes = !probes.is_empty();
@@ -320,6 +322,7 @@ fn restore(
                 network = attachment.network,
                 "removing an endpoint whose interface disappeared while the agent was stopped"
             );
+            super::bridge_port::close_abandoned(&attachment, desired);
             let vni = attachment.vni;
             cooldown.begin(attachment.addresses().map(|address| Place { vni, address }));
             store.remove(&attachment.id)?;

@@ -22,7 +22,7 @@ use overlay_model::{Attachment, chain};
 use serde::Deserialize;
 use tracing::{info, warn};
 
-use super::addresses::Cooldown;
+use super::{addresses::Cooldown, gateway_record::GatewayRecord};
 use crate::plumbing::{host_interface, legacy::Record};
 
 const DIRECTORY: &str = "endpoints";
@@ -78,7 +78,7 @@ impl Store {
     }
 
     /// Whether the host has the addresses of 0.4.0. The first call must precede [`Self::open`]: only the directory shows that an
-    /// earlier release has run.
+    /// earlier release has run. On a new host, it also begins the record of the gateway.
     pub(crate) fn has_legacy_addresses(data_dir: &Path) -> Result<bool, StoreError> {
         let record = Record::of(data_dir);
         if let Some(recorded) = record.read()? {
@@ -86,6 +86,9 @@ impl Store {
         }
         let has_run = data_dir.join(DIRECTORY).exists();
         fs::create_dir_all(data_dir).map_err(FileError::of("create", data_dir))?;
+        if !has_run {
+            GatewayRecord::of(data_dir).write(None)?;
+        }
         record.write(has_run)?;
         Ok(has_run)
     }
@@ -97,6 +100,7 @@ impl Store {
             || overlay_files::if_exists(fs::remove_dir(data_dir.join(DIRECTORY)));
         if record.read()? == Some(false) && remove_directory().is_ok() {
             record.remove()?;
+            GatewayRecord::of(data_dir).remove()?;
         }
         Ok(())
     }

@@ -22,7 +22,14 @@ pub(crate) fn set_closed(
 ) -> Result<bool, Error> {
     let mut socket = Socket::open_in(&Namespace::open(namespace)?)?;
     let mut links = socket.links()?;
-    links.retain(|link| is_dockers(link) && endpoint_at(link, ours).is_none());
+    // The policy of an endpoint extends to that one.
+    let is_bridge_port = |link: &Link| {
+        let mut ports = ours.iter().filter_map(|it| it.bridge_port.as_ref());
+        ports.any(|port| link.peer_ifindex == Some(port.ifindex))
+    };
+    links.retain(|link| {
+        is_dockers(link) && endpoint_at(link, ours).is_none() && !is_bridge_port(link)
+    });
     for link in &links {
         let noted = link
             .alias

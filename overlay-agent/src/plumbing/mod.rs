@@ -5,6 +5,7 @@ pub(crate) mod boot;
 #[cfg(test)]
 mod datapath_tests;
 mod dns;
+pub(crate) mod docker_gateway;
 pub(crate) mod docker_ranges;
 pub(crate) mod firewall;
 pub(crate) mod foreign;
@@ -25,6 +26,7 @@ mod pools;
 pub(crate) mod port_users;
 mod probes;
 pub(crate) mod procfs;
+pub(crate) mod reliance;
 mod reserve;
 pub(crate) mod routes;
 mod rules;

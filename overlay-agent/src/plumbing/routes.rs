@@ -144,12 +144,14 @@ pub(crate) fn add_replies(
 
 /// Sends UDP packets from these ports through an endpoint's interface, in each family in which the default route is on
 /// another one. A socket that is bound to no address has no source address by which a rule could select its replies.
-/// `socket` is in the endpoint's namespace.
+/// `socket` is in the endpoint's namespace. Clients in the subnet `docker_bridge` come through the endpoint, too, although the
+/// container may have an interface there.
 pub(crate) fn add_udp_replies(
     socket: &mut Socket,
     endpoint: &Attachment,
     gateways: impl Iterator<Item = IpAddr>,
     ports: &[RangeInclusive<u16>],
+    docker_bridge: Option<IpNet>,
 ) -> Result<(), Error> {
     let ifindex = socket.link_by_name(&endpoint.interface)?.ifindex;
     let table = FIRST_UDP_TABLE + endpoint.host_ifindex;
@@ -163,7 +165,8 @@ pub(crate) fn add_udp_replies(
             ..Route::via(everywhere.addr(), 0, ifindex, gateway)
         };
         add_route(socket, &route)?;
-        socket.add_udp_port_rules(gateway, ports, table)?;
+        let bridge = docker_bridge.filter(|it| it.addr().is_ipv4() == gateway.is_ipv4());
+        socket.add_udp_port_rules(gateway, ports, bridge, table)?;
     }
     Ok(())
 }

@@ -94,7 +94,7 @@ async fn supervise(socket: &OwnedFd, stop: &CancellationToken) -> Result<()> {
         tokio::select! {
             // It only fails if the deputy has ended or hangs.
             () = sleep(HEARTBEAT_INTERVAL) => drop(heartbeat.try_write(&[0])),
-            status = deputy.wait() => bail!("it has ended with {}", status?),
+            status = deputy.wait() => bail!("the process ended unexpectedly ({})", status?),
             () = stop.cancelled() => break,
         }
     }

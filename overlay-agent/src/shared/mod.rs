@@ -25,7 +25,8 @@ use overlay_datapath::{
 };
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{
-    Desired, Encap, HostPort, NodeId, PeerId, PortKey, TransitPools, UnderlayRoute, Vni,
+    Desired, Encap, HostGateway, HostPort, NodeId, PeerId, PortKey, TransitPools, UnderlayRoute,
+    Vni,
 };
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
@@ -101,6 +102,8 @@ pub(crate) struct Summary {
     pub(crate) lans: Vec<IpNet>,
     /// The pools of transit addresses; empty without outside access.
     pub(crate) transit_pools: TransitPools,
+    /// The gateway of Docker's containers; `None` until a new host has started one.
+    pub(crate) host_gateway: Option<HostGateway>,
     /// The published ports.
     pub(crate) ports: BTreeMap<PortKey, Option<HostPort>>,
     /// The path of published ports' clients, for IPv4 and IPv6.
@@ -205,6 +208,18 @@ impl Shared {
     pub(crate) fn transit_pools(&self) -> Option<TransitPools> {
         let is_enabled = self.settings.outside.enabled;
         is_enabled.then(|| self.summary().transit_pools)
+    }
+
+    /// Whether only the routing mesh and the ports of labels pass our gateway.
+    pub(crate) fn leaves_egress_to_docker(&self) -> bool {
+        if self.summary().host_gateway != Some(HostGateway::Docker) {
+            return false;
+        }
+        let desired = self.desired();
+        self.directory().iter().all(|endpoint| {
+            let network = desired.network_by_vni(endpoint.vni);
+            endpoint.has_docker_gateway() || network.is_none_or(|it| it.internal)
+        })
     }
 
     /// `None` outside a swarm.

@@ -11,12 +11,17 @@ use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
     flow::FlowKey,
-    policy::{EPOCHS, Identity, LogEntry, LogKey, Policy, PortsKey, RuleKey, epoch_slot},
+    policy::{
+        BridgePort, EPOCHS, Identity, LogEntry, LogKey, Policy, PortsKey, RuleKey, epoch_slot,
+    },
 };
 use zerocopy::FromZeros;
 
 #[map]
 static POLICY: HashMap<u32, Policy> = HashMap::pinned(16384, BPF_F_NO_PREALLOC);
+
+#[map]
+static BRIDGE_PORT: HashMap<u32, BridgePort> = HashMap::pinned(16384, BPF_F_NO_PREALLOC);
 
 #[map]
 static IDENTITY: HashMap<EndpointKey, Identity> = HashMap::pinned(65536, BPF_F_NO_PREALLOC);
@@ -72,6 +77,12 @@ pub(crate) fn has_passed() -> bool {
 pub(crate) fn get(ifindex: &u32) -> Option<&'static Policy> {
     // SAFETY: plain data; see [`super`]. A session with a wrong value is checked again, as the epoch changes.
     unsafe { POLICY.get(ifindex) }
+}
+
+#[inline(always)]
+pub(crate) fn bridge_port(ifindex: u32) -> Option<&'static BridgePort> {
+    // SAFETY: plain data; see [`super`]. With a wrong value, the policy of another endpoint judges one packet.
+    unsafe { BRIDGE_PORT.get(ifindex) }
 }
 
 #[inline(always)]

@@ -9,6 +9,7 @@ mod administrator;
 mod apps;
 mod dockers_needs;
 mod documents;
+mod gateway;
 mod harmless;
 mod host;
 mod manual;

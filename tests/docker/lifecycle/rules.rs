@@ -67,7 +67,34 @@ const RECIPES: &[&[&str]] = &[
     &["mangle PREROUTING -d NET -p udp --dport 80 -j DROP"],
 ];
 
-/// From the manual: it does not apply to clients of our ports.
+/// Only Docker's gateway gives these the same effect on both drivers.
+const RECIPES_FOR_THE_BRIDGE: &[&[&str]] = &[
+    &[
+        "filter INPUT -i docker_gwbridge -j ACCEPT",
+        "filter INPUT ! -i lo -p tcp --dport 80 -j DROP",
+    ],
+    &["filter INPUT -i docker_gwbridge -p udp -j REJECT"],
+    &[
+        "filter INPUT -i lo -j ACCEPT",
+        "filter INPUT -d 127.0.0.0/8 -j REJECT",
+    ],
+    &["filter OUTPUT -o docker_gwbridge -p tcp --dport 80 -j REJECT"],
+    &["filter DOCKER-USER -i docker_gwbridge -d 192.0.2.0/24 -p tcp --dport 80 -j REJECT"],
+    &["filter DOCKER-USER -i eth0 -o docker_gwbridge -m conntrack --ctstate NEW -j DROP"],
+    &[
+        "filter DOCKER-USER -i docker_gwbridge -j RETURN",
+        "filter DOCKER-USER -m conntrack --ctstate NEW -j DROP",
+    ],
+    &["filter DOCKER -i eth0 ! -s 198.51.100.7 -j DROP"],
+    &["filter DOCKER -d NET -p udp -j REJECT"],
+    &["nat DOCKER -i eth0 -p tcp -j RETURN"],
+    &["nat OUTPUT -p tcp --dport 8080:9080 -j REDIRECT --to-ports 80"],
+    &["nat PREROUTING -i docker_gwbridge -p udp -j DNAT --to-destination 172.17.0.1"],
+    &["nat POSTROUTING -o docker_gwbridge -j MASQUERADE"],
+    &["raw PREROUTING -i docker_gwbridge -p udp -j DROP"],
+];
+
+/// From the manual: it does not apply to clients of the ports that our gateway publishes.
 const SKIPPED: &str = "nat PREROUTING -i eth0 -p tcp --dport 8080:9080 -j REDIRECT --to-ports 9";
 
 const SILENCE: Duration = Duration::from_secs(2);
@@ -170,9 +197,9 @@ impl Scene {
     }
 }
 
-fn combination(random: &mut StdRng) -> Vec<String> {
+fn combination(random: &mut StdRng, recipes: &[&[&str]]) -> Vec<String> {
     let count = random.random_range(1..=5);
-    let recipes: Vec<_> = RECIPES.sample(random, count).collect();
+    let recipes: Vec<_> = recipes.sample(random, count).collect();
     let fill = |recipe: &&[&str]| {
         let range = RANGES.choose(random).expect("a range");
         recipe
@@ -186,12 +213,35 @@ fn combination(random: &mut StdRng) -> Vec<String> {
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn both_drivers_tasks_have_the_same_fate() {
+    compare_fates(false);
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn a_task_behind_our_gateway_has_the_same_fate() {
+    compare_fates(true);
+}
+
+fn compare_fates(keeps_our_gateway: bool) {
     let scene = Scene::boot(&NAMES[..=B]);
     let (own, server) = (
         scene.0.address(A),
         "docker run --detach --network host box:1",
     );
     scene.sh(A, overlay_tests::debian::docker::INSTALL_PACKAGE);
+    if keeps_our_gateway {
+        scene.sh(A, "echo 'outside: {gateway: overlay}' >>/etc/overlay/agent.yaml; systemctl restart overlay-agent");
+    }
+    let is_dockers = !keeps_our_gateway && scene.has_docker_gateway(A);
+    let recipes = [
+        RECIPES,
+        if is_dockers {
+            RECIPES_FOR_THE_BRIDGE
+        } else {
+            &[]
+        },
+    ]
+    .concat();
     scene.sh(A, &format!("{server}; docker swarm init --advertise-addr {own}; ip address add 192.0.2.99/24 dev eth0"));
     scene.sh(
         B,
@@ -219,7 +269,7 @@ fn both_drivers_tasks_have_the_same_fate() {
                 .map(|it| it.join().expect("no panic"))
         });
         let way = "tcp from outside";
-        if has(SKIPPED) && observed.remove(way) != expected.remove(way) {
+        if !is_dockers && has(SKIPPED) && observed.remove(way) != expected.remove(way) {
             scene.sh(A, "overlay doctor --format json | grep -F 8080-9080");
         }
         assert_eq!(observed, expected, "seed {seed}, step {step}: {rules:#?}");
@@ -231,7 +281,7 @@ fn both_drivers_tasks_have_the_same_fate() {
         );
         outcomes.insert(observed);
         scene.apply(" -D ", &rules);
-        rules = combination(&mut random);
+        rules = combination(&mut random, &recipes);
     }
     println!("{} different fates", outcomes.len());
     assert!(outcomes.len() > 1);

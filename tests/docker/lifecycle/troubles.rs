@@ -290,6 +290,11 @@ fn closed_paths(scene: &Scene) {
 }
 
 fn mistakes_on_hosts(scene: &Scene) {
+    // Docker's gateway has no such trouble.
+    scene.sh(
+        B,
+        "echo 'outside: {gateway: overlay}' >>/etc/overlay/agent.yaml; systemctl restart overlay-agent",
+    );
     let for_database = |rest| format!("iptables -I INPUT -p tcp --dport 5432 {rest}\n");
     on_host(
         scene,

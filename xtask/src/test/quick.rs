@@ -80,6 +80,7 @@ pub(super) const FEATURES: &[&str] = &[
     "the_tutorial_runs_as_written",
     "names_of_services_outlive_the_agent",
     "are_left_to_dockerd",
+    "host_binding_holds",
     "a_purge_undoes_them",
     "an_unsuitable_host_keeps",
     "both_packages_have_the_same_files",

@@ -1,8 +1,8 @@
-//! Settings of outside access: whether containers have it, and the transit address pools.
+//! Settings of outside access: whether containers have it, through whose gateway, and the transit address pools.
 
 use ipnet::IpNet;
 use overlay_model::{
-    TransitPools, last_transit_position,
+    HostGateway, TransitPools, last_transit_position,
     subnet::{overlap, unfit_for_containers},
 };
 
@@ -20,6 +20,8 @@ const GATEWAY: [&str; 2] = ["169.254.53.52/30", "fd6f:7665:726c:53::/64"];
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct OutsideSettings {
     pub enabled: bool,
+    /// The gateway of Docker's containers; `None`: the one that the host has had, or Docker's on a new host of Docker Swarm.
+    pub gateway: Option<HostGateway>,
     /// `None`: the agent chooses the pools, and chooses again if the host's routes change.
     pub pools: Option<TransitPools>,
     /// Whether the host keeps the addresses of 0.4.0; `None`: if it has had them, or its rules name them.
@@ -29,8 +31,13 @@ pub struct OutsideSettings {
 pub(super) fn check(typed: &typed::Outside) -> Result<OutsideSettings, ValueError> {
     let pools = typed.transit_pools.as_deref().map(pools).transpose();
     let pools = pools.map_err(|problem| problem.at_key(KEY))?;
+    let enabled = typed.enabled.unwrap_or(true);
+    if !enabled && typed.gateway == Some(HostGateway::Docker) {
+        return Err(Problem::GatewayWithoutOutside.at_key("outside.gateway"));
+    }
     Ok(OutsideSettings {
-        enabled: typed.enabled.unwrap_or(true),
+        enabled,
+        gateway: typed.gateway,
         pools,
         legacy_addresses: typed.legacy_addresses,
     })
@@ -77,6 +84,7 @@ mod tests {
         let texts = texts.iter().map(|text| (*text).to_owned()).collect();
         let typed = typed::Outside {
             enabled: None,
+            gateway: None,
             legacy_addresses: None,
             transit_pools: Some(texts),
         };
@@ -91,6 +99,19 @@ mod tests {
 
         assert!(settings.enabled);
         assert_eq!(settings.pools, None);
+    }
+
+    #[test]
+    fn dockers_gateway_cannot_be_combined_with_no_outside_access() {
+        let typed = typed::Outside {
+            enabled: Some(false),
+            gateway: Some(HostGateway::Docker),
+            ..typed::Outside::default()
+        };
+
+        let refused = check(&typed).map_err(|error| error.problem.to_string());
+
+        assert!(refused.unwrap_err().contains("outside.enabled"));
     }
 
     #[test]

@@ -45,6 +45,10 @@ pub enum Problem {
     )]
     PoolTooSmall { net: IpNet },
     #[error(
+        "Docker's gateway gives containers outside access, but outside.enabled is false; remove one of the two settings"
+    )]
+    GatewayWithoutOutside,
+    #[error(
         "{net} and {other} are in the same address family; specify at most one pool per family"
     )]
     PoolsOfOneFamily { net: IpNet, other: IpNet },

@@ -4,7 +4,7 @@
 
 use std::{fmt, path::PathBuf};
 
-use overlay_model::{Attach, Encap, Interfaces, Xdp};
+use overlay_model::{Attach, Encap, HostGateway, Interfaces, Xdp};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, Visitor},
@@ -73,6 +73,7 @@ pub(super) struct Events {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Outside {
     pub(super) enabled: Option<bool>,
+    pub(super) gateway: Option<HostGateway>,
     pub(super) legacy_addresses: Option<bool>,
     pub(super) transit_pools: Option<Vec<String>>,
 }

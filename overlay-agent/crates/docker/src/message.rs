@@ -229,6 +229,15 @@ pub struct Join {
     pub id: String,
     /// Path of the container's network namespace. Docker up to 26 makes it later.
     pub sandbox_key: String,
+    #[serde(deserialize_with = "nullable")]
+    options: BTreeMap<String, Value>,
+}
+
+impl Join {
+    /// The ports of `docker run --publish`, which the container's gateway publishes.
+    pub fn ports(&self) -> Vec<PortRequest> {
+        PortBinding::requests(&read::<Vec<PortBinding>>(&self.options, PORTS))
+    }
 }
 
 /// How Docker finishes the container's interface.

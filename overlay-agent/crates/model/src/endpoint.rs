@@ -13,7 +13,7 @@ use super::{
     policy::{EndpointPolicy, Names},
     switch::UNCHECKED,
 };
-use crate::SearchOrder;
+use crate::{BridgePort, GatewayChoice, SearchOrder};
 
 /// Identifies the namespace of an endpoint. A path can be reused; this is unique as long as the namespace lives.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
@@ -96,9 +96,29 @@ pub struct Attachment {
     pub policy: EndpointPolicy,
     #[serde(default, skip_serializing_if = "SearchOrder::is_default")]
     pub search_order: SearchOrder,
+    /// `None` on an internal network, and unless Docker has made it with release 0.6.0 or later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<GatewayChoice>,
+    /// The ports that Docker's gateway publishes for its container; 0 stands for a port that Docker chooses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub docker_ports: Vec<PublishedPort>,
+    /// The interface to which its policy and its counters extend. Only one endpoint of a container has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bridge_port: Option<BridgePort>,
 }
 
 impl Attachment {
+    /// Whether it leaves its container's default route and ports to Docker.
+    pub fn has_docker_gateway(&self) -> bool {
+        self.gateway == Some(GatewayChoice::Docker)
+    }
+
+    /// Whether clients from outside reach it at ports that the agent publishes: its own, or those of its service.
+    pub fn has_clients(&self) -> bool {
+        let service = self.policy.service.as_ref();
+        !self.ports.is_empty() || service.is_some_and(|it| !it.published.is_empty())
+    }
+
     /// Whether Docker has yet to move its interface into the container.
     pub fn is_unmoved(&self) -> bool {
         self.is_dockers && self.cookie.is_none()

@@ -15,6 +15,7 @@ mod endpoint;
 mod flow_timeouts;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
+mod gateway;
 mod identity;
 mod key_ring;
 mod limits;
@@ -50,6 +51,7 @@ pub use docker_service::{DockerState, FoundBy};
 pub use edge::{DirectPath, Forwarded, HostPort, PortPath};
 pub use endpoint::{Attachment, NamespaceId};
 pub use flow_timeouts::FlowTimeouts;
+pub use gateway::{BridgePort, GatewayChoice, HostGateway, Joining, Occasion};
 pub use identity::{ClusterId, IdError, NetworkId, NodeId, RequestId, ServiceId};
 pub use key_ring::{KeyRing, RingKey};
 pub use limits::Limits;
@@ -71,9 +73,9 @@ pub use service::{
     PublishedPort, TaskClaim, TaskState,
 };
 pub use tables::{
-    EndpointEntry, IdentityEntry, InterfaceEntry, NAMESPACE_NETWORKS, NamespaceEntry, NetworkEntry,
-    NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PolicyEntry, PortsKey, RouteEntry, RuleKey,
-    Target,
+    BridgePortEntry, EndpointEntry, IdentityEntry, InterfaceEntry, NAMESPACE_NETWORKS,
+    NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PolicyEntry,
+    PortsKey, RouteEntry, RuleKey, Target,
 };
 pub use transit::{
     TransitPools, free_transit_pool, last_transit_position, transit_address, transit_conflict,

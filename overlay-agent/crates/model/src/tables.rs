@@ -139,6 +139,15 @@ pub struct PolicyEntry {
     pub is_pending: bool,
 }
 
+/// Whose packets pass a port of `docker_gwbridge`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct BridgePortEntry {
+    /// The host end of the endpoint whose policy and counters apply.
+    pub endpoint: u32,
+    /// A list that allows the ports which Docker publishes.
+    pub published: u64,
+}
+
 /// The names by which rules know an address.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct IdentityEntry {

@@ -80,6 +80,13 @@ pub(crate) struct ImageRecord {
     pub(crate) labels: BTreeMap<String, String>,
 }
 
+/// The options of `docker_gwbridge` that our gateway follows, too. Docker restarts containers before it serves its API.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(crate) struct BridgeRecord {
+    /// The address of ports that name none.
+    pub(crate) host_binding: IpAddr,
+}
+
 #[derive(Debug)]
 pub(crate) struct Records {
     pub(crate) networks: RecordSet<NetworkRecord>,
@@ -88,6 +95,8 @@ pub(crate) struct Records {
     pub(crate) attached: RecordSet<AttachedRecord>,
     /// By their digests.
     pub(crate) images: RecordSet<ImageRecord>,
+    /// At most one.
+    pub(crate) bridges: RecordSet<BridgeRecord>,
     /// Asks for a comparison of the swarm with Docker's.
     pub(crate) compare_swarm: Notify,
     /// When the last finished comparison began. Not on disk.
@@ -121,6 +130,7 @@ impl Records {
             endpoints: RecordSet::open(directory.join("endpoints"))?,
             attached: RecordSet::open(directory.join("attached"))?,
             images: RecordSet::open(directory.join("images"))?,
+            bridges: RecordSet::open(directory.join("bridges"))?,
             compare_swarm: Notify::new(),
             swarm_compared: watch::Sender::default(),
             conflicts: watch::Sender::default(),

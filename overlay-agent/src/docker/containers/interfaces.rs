@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use overlay_api::{ApiError, ErrorKind};
 use overlay_docker::engine::{Container, ContainerEndpoint, Engine, ListedContainer};
 use overlay_model::{
-    MacAddress,
+    MacAddress, Occasion,
     policy::{EndpointPolicy, Origin},
 };
 use tracing::info;
@@ -14,7 +14,7 @@ use tracing::info;
 use crate::{
     agent::docker::records::EndpointRecord,
     docker::{
-        driver::{DockerDriver, Scope},
+        driver::{DockerDriver, Scope, joining},
         networks::adoption::is_of_one_host,
     },
     owner::Amendment,
@@ -60,8 +60,9 @@ pub(super) async fn ensure(
             expects_rules: true,
             ..EndpointPolicy::default()
         };
+        let joining = joining(Occasion::Repair, &container.foreign_ports);
         driver
-            .attach(id, &record, namespace.clone(), closed)
+            .attach(id, &record, namespace.clone(), closed, joining)
             .await?;
     }
     let amend = |amendment| driver.agent.amend(id.clone(), amendment);

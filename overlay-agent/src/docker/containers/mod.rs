@@ -34,7 +34,9 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use self::{detours::Detours, networks::Networks, signals::Meaning};
-use super::{driver::DockerDriver, labels::SERVICE, service_id, waiting::ClusterChanges};
+use super::{
+    driver::DockerDriver, host_binding, labels::SERVICE, service_id, waiting::ClusterChanges,
+};
 use crate::{
     agent::{docker::attached::attach_again, drain},
     clock::unix_time,
@@ -216,6 +218,10 @@ impl<'a> Containers<'a> {
         }
         let listed = running.objects.into_iter().map(|it| (it.id.clone(), it));
         let before = std::mem::replace(&mut self.listed, listed.collect());
+        self.driver
+            .running
+            .lock()
+            .retain(|id, _| self.listed.contains_key(id));
         let differs = |now: &&ListedContainer| {
             let mut ours = now
                 .endpoints
@@ -373,6 +379,10 @@ impl<'a> Containers<'a> {
     async fn compare(&mut self, mut container: Container) -> Vec<Problem> {
         let (driver, engine) = (self.driver, self.engine);
         driver.labelled.note(&container);
+        driver
+            .running
+            .lock()
+            .insert(container.id.clone(), container.namespace.clone());
         let mut problems = attach_again(&driver.agent, &driver.records, &container).await;
         let all = container.endpoints.clone();
         container
@@ -418,11 +428,21 @@ impl<'a> Containers<'a> {
         }
         let is_due = !self.known.contains_key(&container.id) || self.has_problems(&container.id);
         let endpoints = self.attachments(&container);
+        if let Some(endpoint) = endpoints.iter().find(|it| it.has_docker_gateway()) {
+            let amended = driver
+                .agent
+                .amend(endpoint.id.clone(), Amendment::BridgePort)
+                .await;
+            problems.extend(problem_unless_gone(
+                "could not apply its rules to Docker's gateway",
+                amended,
+            ));
+        }
         if !endpoints.is_empty() {
+            let ports = host_binding::apply(&driver.records, container.ports.clone());
             // A container whose networks are all internal has no ports, as with Docker's drivers.
             if may_lack_ports
-                && let Err(error) =
-                    labels::publish_missing(driver, container.ports.clone(), &endpoints).await
+                && let Err(error) = labels::publish_missing(driver, ports, &endpoints).await
                 && endpoints
                     .iter()
                     .any(|it| driver.network(&it.network).is_ok_and(|it| !it.internal))
@@ -471,6 +491,7 @@ impl<'a> Containers<'a> {
         self.stopping.remove(id);
         self.listed.remove(id);
         self.driver.labelled.forget(id);
+        self.driver.running.lock().remove(id);
         self.abort_inspection(id);
         self.set_problems(id, Vec::new());
     }

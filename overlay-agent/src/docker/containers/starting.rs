@@ -10,6 +10,7 @@ use overlay_docker::engine::{Engine, ListedContainer};
 use overlay_model::{
     TaskState, Vni,
     policy::{EndpointPolicy, Origin},
+    rule::Ports,
 };
 use tokio::{task::spawn_blocking, time::timeout};
 
@@ -88,6 +89,12 @@ impl Starting {
             expects_rules: of_service || !policy.rules.is_empty(),
             ..EndpointPolicy::default()
         })
+    }
+
+    /// Its ports to which the published ports of its service lead.
+    pub(in crate::docker) fn service_targets(&self) -> Vec<Ports> {
+        let service = self.policy.as_ref().and_then(|it| it.service.as_ref());
+        service.map(|it| it.published.clone()).unwrap_or_default()
     }
 
     /// Its networks, if its interfaces of other drivers must be down in case it has rules.

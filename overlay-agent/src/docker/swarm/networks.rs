@@ -18,6 +18,7 @@ use super::{
 use crate::{
     docker::{
         driver::DockerDriver,
+        host_binding,
         networks::{Listed, Networks, adoption},
     },
     problems::Problem,
@@ -86,6 +87,13 @@ impl<'a> SwarmNetworks<'a> {
 
     async fn compare(&mut self, networks: &[ClusterNetwork]) -> Result<(), EngineError> {
         let Listed { all, mut ours } = self.common.list().await?;
+        if let Err(error) = host_binding::note(&self.common.driver.records, &all.objects) {
+            let error = ApiError::internal(&error);
+            self.common.retry(Problem::failed(
+                "could not save the options of docker_gwbridge",
+                error,
+            ));
+        }
         let listed = all.objects.iter().map(|it| (it.id.clone(), it.clone()));
         self.listed = Arc::new(listed.collect());
         ours.retain(|found| found.name != INVITATIONS);

@@ -93,9 +93,16 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
         &firewall,
         underlay.device.as_deref(),
     ));
-    checks.extend(unseen_bans(&ruleset, &firewall));
+    let is_egress_dockers = shared.leaves_egress_to_docker();
+    let has_ports = !shared.summary().ports.is_empty();
+    checks.extend(unseen_bans(
+        &ruleset,
+        &firewall,
+        is_egress_dockers.then_some(has_ports),
+    ));
     let at_host = shared
         .transit_pools()
+        .filter(|_| !is_egress_dockers)
         .and_then(|pools| input::checks(&ruleset, pools));
     checks.extend(at_host.into_iter().flatten());
     checks.extend(flowtable(&ruleset));
@@ -181,9 +188,26 @@ fn flowtable(ruleset: &Ruleset) -> Option<Check> {
     ))
 }
 
-/// Rules that are meant for forwarded packets, and miss ours.
-fn unseen_bans(ruleset: &Ruleset, firewall: &Firewall) -> impl Iterator<Item = Check> {
-    let for_docker = firewall.bans().filter(|rule| unseen::names_docker(rule));
+/// Rules that are meant for forwarded packets, and miss ours. `only_ports` is set if containers use Docker's gateway, and says
+/// whether ours has published ports.
+fn unseen_bans(
+    ruleset: &Ruleset,
+    firewall: &Firewall,
+    only_ports: Option<bool>,
+) -> impl Iterator<Item = Check> {
+    let sides: &[&str] = match only_ports {
+        None => &["-i", "-o"],
+        Some(true) => &["-o"],
+        Some(false) => &[],
+    };
+    let missing = if only_ports.is_some() {
+        "the routing mesh"
+    } else {
+        "the published ports and containers"
+    };
+    let for_docker = firewall
+        .bans()
+        .filter(|rule| unseen::names_docker(rule, sides));
     let found = [
         (
             for_docker.cloned().collect(),
@@ -201,16 +225,16 @@ fn unseen_bans(ruleset: &Ruleset, firewall: &Firewall) -> impl Iterator<Item = C
             format!("move them to {DOCKER_USER}, or to the top"),
         ),
     ];
-    found
-        .into_iter()
-        .filter_map(|(rules, which, remedy)| Some(warn(NAME, missed(&rules, &which)?, remedy)))
+    found.into_iter().filter_map(move |(rules, which, remedy)| {
+        Some(warn(NAME, missed(&rules, &which, missing)?, remedy))
+    })
 }
 
-fn missed(rules: &[String], which: &str) -> Option<String> {
+fn missed(rules: &[String], which: &str, missing: &str) -> Option<String> {
     let rules: Vec<String> = rules.iter().map(|rule| format!("`{rule}`")).collect();
     (!rules.is_empty()).then(|| {
         format!(
-            "rules that {which} do not apply to the published ports and containers of this driver: {}",
+            "rules that {which} do not apply to {missing} of this driver: {}",
             some_of(&rules)
         )
     })
@@ -253,20 +277,20 @@ fn for_containers(shared: &Shared) -> String {
     )
 }
 
-/// The rule that drops a new flow from a container's transit address. `device` is `None` if it is for the host itself.
+/// The rule that drops a new flow from a container, which arrives at `gateway`. `device` is `None` if it is for the host itself.
 pub(crate) fn dropping_rule(
     pools: TransitPools,
-    transit: IpAddr,
+    (source, gateway): (IpAddr, &str),
     to: PortKey,
     device: Option<&str>,
 ) -> Option<String> {
     let packet = Packet {
-        source: transit,
+        source,
         destination: to.address,
         protocol: &to.protocol.to_string(),
         port: Some(to.port),
         is_received: true,
-        device: Some(GATEWAY_NAME),
+        device: Some(gateway),
         forwarded_to: device,
         is_established: false,
     };
@@ -276,7 +300,11 @@ pub(crate) fn dropping_rule(
     dropped_on_way(
         &packet,
         &Packet {
-            source: disguised(pools, transit),
+            source: if gateway == GATEWAY_NAME {
+                disguised(pools, source)
+            } else {
+                source
+            },
             ..packet
         },
     )

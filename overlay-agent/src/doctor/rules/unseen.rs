@@ -24,12 +24,12 @@ pub(super) fn in_namesakes(ruleset: &Ruleset) -> Vec<String> {
         .collect()
 }
 
-/// Whether a rule of iptables is for packets of one of Docker's bridges.
-pub(super) fn names_docker(rule: &str) -> bool {
+/// Whether a rule of iptables is for packets of one of Docker's bridges. `sides` are the options that count.
+pub(super) fn names_docker(rule: &str, sides: &[&str]) -> bool {
     let words: Vec<&str> = ["-A"].into_iter().chain(rule.split_whitespace()).collect();
     words.windows(3).any(|words| {
         words[0] != "!"
-            && ["-i", "-o"].contains(&words[1])
+            && sides.contains(&words[1])
             && (words[2].starts_with("docker") || words[2].starts_with("br-"))
     })
 }
@@ -100,8 +100,12 @@ table inet f2b-table {
         );
 
         assert_eq!(in_namesakes(&ruleset), ["ip saddr @addr-set-web reject"]);
-        assert!(names_docker("-i docker_gwbridge -d 10.0.0.0/8 -j DROP"));
-        assert!(!names_docker("! -i docker0 -p tcp -j DROP"));
+        assert!(names_docker(
+            "-i docker_gwbridge -d 10.0.0.0/8 -j DROP",
+            &["-i"]
+        ));
+        assert!(!names_docker("-i docker_gwbridge -j DROP", &["-o"]));
+        assert!(!names_docker("! -i docker0 -p tcp -j DROP", &["-i"]));
         assert_eq!(
             by_source(&ruleset, &["10.1.0.0/24".parse().unwrap()]),
             ["`ip saddr 10.1.0.7 drop` in chain DOCKER-USER"]

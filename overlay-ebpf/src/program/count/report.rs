@@ -52,7 +52,7 @@ pub(crate) fn drop(frame: &TcFrame, reason: Reason, hook: Hook, length: u32) {
                 event.vni = frame.0.tunnel().map_or(0, |(_, vni)| vni);
                 read_addresses::<_, 0>(frame, event);
             }
-            Hook::XdpUnderlay => {}
+            Hook::XdpUnderlay | Hook::FromBridged | Hook::ToBridged => {}
         },
     );
 }
@@ -63,6 +63,15 @@ pub(crate) fn drop_in_xdp(frame: &XdpFrame, reason: Reason, length: u32) {
     let hook = Hook::XdpUnderlay;
     count(reason, hook, (frame.0.ifindex(), length), |event| {
         read_vxlan(frame, event);
+    });
+}
+
+/// The same at a container's port of Docker's bridge. The report names the host end of its `endpoint`.
+#[inline(never)]
+pub(crate) fn drop_at_bridge_port(frame: &TcFrame, reason: Reason, hook: Hook, endpoint: u32) {
+    count(reason, hook, (endpoint, frame.0.length()), |event| {
+        event.vni = map::interface::get(endpoint).map_or(0, |interface| interface.vni);
+        read_addresses::<_, 0>(frame, event);
     });
 }
 

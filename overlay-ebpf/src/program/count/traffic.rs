@@ -28,7 +28,12 @@ use crate::{
 /// headers now.
 #[inline(always)]
 pub(crate) fn count_sent(frame: &TcFrame, length: u32) {
-    let ifindex = frame.0.ifindex();
+    count_sent_by(frame, frame.0.ifindex(), length);
+}
+
+/// The same for the endpoint behind any interface.
+#[inline(always)]
+pub(crate) fn count_sent_by(frame: &TcFrame, ifindex: u32, length: u32) {
     let Some(mut traffic) = map::traffic::of(ifindex) else {
         return;
     };

@@ -1,5 +1,6 @@
 //! Where packets and system calls enter: one file for each hook.
 
+pub(crate) mod bridged;
 pub(crate) mod from_container;
 pub(crate) mod from_host;
 pub(crate) mod from_layer3;

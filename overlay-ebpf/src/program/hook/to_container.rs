@@ -41,7 +41,7 @@ pub(crate) struct Slots {
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(crate) enum Outcome {
     Deliver,
-    /// The packet has become a refusal, which `from_container` sends as if the container had.
+    /// The packet has become a refusal, which goes back to its sender as if the receiver had sent it.
     Return,
     /// The packet is counted already, or was only a copy.
     Drop,
@@ -69,12 +69,17 @@ pub(crate) fn allows_copy(frame: &mut TcFrame, ifindex: u32) -> bool {
 }
 
 #[inline(always)]
-pub(crate) fn decide(frame: &mut TcFrame, slots: &mut Slots) -> Outcome {
+pub(super) fn pull_headers(frame: &mut TcFrame) {
     frame.0.pull(HEADERS_V4);
     let ethernet = frame.header::<Ethernet>(0);
     if ethernet.is_ok_and(|ethernet| ethernet.ethertype == ETHERTYPE_IPV6) {
         frame.0.pull(HEADERS_V6);
     }
+}
+
+#[inline(always)]
+pub(crate) fn decide(frame: &mut TcFrame, slots: &mut Slots) -> Outcome {
+    pull_headers(frame);
     let verdict = match frame.0.mark() {
         MARK_FORBIDDEN => Ok(PolicyVerdict::Refuse),
         MARK_NO_ROOM => Ok(PolicyVerdict::TableFull),
@@ -129,7 +134,7 @@ fn refuse(frame: &mut TcFrame, reason: Reason, slot: &mut Slot<Parsed>) -> Outco
 
 /// Fails for a frame to a group, to which no error may be sent.
 #[inline(never)]
-fn turn_into_refusal(
+pub(super) fn turn_into_refusal(
     frame: &mut TcFrame,
     reason: Reason,
     slot: &mut Slot<Parsed>,

@@ -11,8 +11,8 @@ use overlay_common::{
     marks::MARK_PUBLISHED,
     node::DNS_PORT,
     policy::{
-        ALLOWED_BY_SENDER, Judgement, POLICY_AUDIT, SESSION_EXEMPT, SESSION_INBOUND, SESSION_KNOWN,
-        SESSION_UNLOGGED,
+        ALLOWED_BY_SENDER, BridgePort, Judgement, POLICY_AUDIT, SESSION_EXEMPT, SESSION_INBOUND,
+        SESSION_KNOWN, SESSION_UNLOGGED,
     },
     reason::Reason,
 };
@@ -143,6 +143,26 @@ pub(super) fn ingress(
     apply(frame, interface, check, &mut slots.query, &mut slots.flow)
 }
 
+/// Decides about a frame at a container's port of Docker's bridge, by the policy of one of its endpoints. `None` if no rule
+/// applies to such frames. The headers must be linear.
+#[inline(always)]
+pub(super) fn at_bridge_port(
+    frame: &TcFrame,
+    (port, interface): (&BridgePort, &Interface),
+    is_ingress: bool,
+    slots: &mut Slots,
+) -> Result<Option<PolicyVerdict>, Reason> {
+    let check = slots.check.zeroed();
+    check.is_ingress = is_ingress;
+    read::packet(frame, interface, check)?;
+    if !check.is_subject {
+        return Ok(None);
+    }
+    read::move_to_endpoint(check, port.endpoint);
+    let rules = |check: &mut Check| evaluate_outside(check, &mut slots.query, port.published);
+    Ok(Some(decide(frame, check, Some(rules), &mut slots.flow)))
+}
+
 #[inline(always)]
 fn apply(
     frame: &TcFrame,
@@ -156,24 +176,36 @@ fn apply(
     if !check.is_subject {
         return Ok(PolicyVerdict::Pass);
     }
+    let rules = has_rules.then_some(|check: &mut Check| evaluate(check, query));
+    Ok(decide(frame, check, rules, flow))
+}
+
+/// Decides about a packet that has been read, and tracks its connection.
+#[inline(always)]
+fn decide(
+    frame: &TcFrame,
+    check: &mut Check,
+    rules: Option<impl FnOnce(&mut Check) -> PolicyVerdict>,
+    flow: &mut Slot<Flow>,
+) -> PolicyVerdict {
     check.now = map::flow::now();
     check.is_untracked = check.is_icmp_error || check.transport.fragment == FragmentKind::Later;
     barrier();
-    if has_rules {
+    if let Some(rules) = rules {
         if !passes_without_rules(frame, check) {
-            let verdict = evaluate(check, query);
+            let verdict = rules(check);
             if verdict != PolicyVerdict::Pass {
-                return Ok(verdict);
+                return verdict;
             }
         }
         allow_fragments(check);
     }
     barrier();
-    Ok(if check.is_untracked || track::packet(check, flow) {
+    if check.is_untracked || track::packet(check, flow) {
         PolicyVerdict::Pass
     } else {
         PolicyVerdict::TableFull
-    })
+    }
 }
 
 /// Whether the packet is exempt, or belongs to something that the rules have allowed. Sets `check.session`.
@@ -230,19 +262,43 @@ fn is_established(check: &mut Check) -> bool {
 /// Evaluates the rules for the direction in `check.session`.
 #[inline(never)]
 fn evaluate(check: &mut Check, slot: &mut Slot<Query>) -> PolicyVerdict {
+    let Some(query) = begin_query(check, slot) else {
+        return PolicyVerdict::Pass;
+    };
+    rules::identify(check, query);
+    query.judgement = rules::judge(check, query) as u32;
+    barrier();
+    conclude(check, query)
+}
+
+/// The same for a peer behind Docker's gateway. Clients of the ports in the list `published` need no rule.
+#[inline(never)]
+fn evaluate_outside(check: &mut Check, slot: &mut Slot<Query>, published: u64) -> PolicyVerdict {
+    let Some(query) = begin_query(check, slot) else {
+        return PolicyVerdict::Pass;
+    };
+    rules::identify_outside(check, query);
+    if check.session & SESSION_INBOUND != 0 && rules::allows(published, check, query) {
+        return PolicyVerdict::Pass;
+    }
+    query.judgement = rules::judge(check, query) as u32;
+    barrier();
+    conclude(check, query)
+}
+
+/// `None` if the endpoint has no policy yet.
+#[inline(always)]
+fn begin_query<'a>(check: &mut Check, slot: &'a mut Slot<Query>) -> Option<&'a mut Query> {
     let Some(policy) = map::policy::get(&check.ifindex) else {
         // The first policy is on its way. Unless this is a SYN, only the agent can tell who has opened the connection.
         if !check.was_allowed && !check.is_syn {
             check.session = 0;
         }
-        return PolicyVerdict::Pass;
+        return None;
     };
     let query = slot.zeroed();
     copy(policy, &mut query.policy);
-    rules::identify(check, query);
-    query.judgement = rules::judge(check, query) as u32;
-    barrier();
-    conclude(check, query)
+    Some(query)
 }
 
 #[inline(never)]

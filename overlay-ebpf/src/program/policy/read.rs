@@ -88,6 +88,17 @@ fn transport_layer(frame: &TcFrame, check: &mut Check) -> Result<(), Reason> {
     Ok(())
 }
 
+/// Makes a packet at a port of Docker's bridge one of the endpoint behind the host end `ifindex`. Whatever its addresses, it
+/// belongs to no connection inside the network.
+#[inline(never)]
+pub(super) fn move_to_endpoint(check: &mut Check, ifindex: u32) {
+    check.ifindex = ifindex;
+    check.key.scope = FlowKey::interface_scope(ifindex, check.transport.protocol);
+    if check.quoted.scope != 0 {
+        check.quoted.scope = FlowKey::interface_scope(ifindex, check.quoted.protocol());
+    }
+}
+
 /// The scope of an endpoint's connections at the address `own`.
 #[inline(never)]
 fn scope(interface: &Interface, ifindex: u32, own: &Address, protocol: u8) -> u32 {

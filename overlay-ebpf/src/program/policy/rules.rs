@@ -36,9 +36,9 @@ pub(super) struct Query {
     log_entry: LogEntry,
 }
 
-/// Looks up the peer's names, and chooses the port that rules apply to: that of the server.
-#[inline(never)]
-pub(super) fn identify(check: &Check, query: &mut Query) {
+/// Sets the peer, and the port that rules apply to: that of the server.
+#[inline(always)]
+fn set_peer(check: &Check, query: &mut Query) {
     let ports = &mut query.ports.key;
     (ports.protocol, ports.port) = if check.transport.is_icmp() {
         (ICMP, [0; 2])
@@ -50,12 +50,30 @@ pub(super) fn identify(check: &Check, query: &mut Query) {
     copy(&check.key.destination, &mut query.peer.address);
     query.peer.vni = query.policy.vni;
     barrier();
+}
+
+/// Looks up the peer's names.
+#[inline(never)]
+pub(super) fn identify(check: &Check, query: &mut Query) {
+    set_peer(check, query);
     if let Some(identity) = map::policy::identity(&query.peer) {
         return copy(identity, &mut query.identity);
     }
     if map::route::get(&query.peer).is_some() {
         return identify_inside(check, query);
     }
+    name_outside(check, query);
+}
+
+/// The same for a peer that is outside of the network, even if an endpoint has the same address.
+#[inline(never)]
+pub(super) fn identify_outside(check: &Check, query: &mut Query) {
+    set_peer(check, query);
+    name_outside(check, query);
+}
+
+#[inline(always)]
+fn name_outside(check: &Check, query: &mut Query) {
     classify(check, query);
     barrier();
     if map::transit::is_own(&check.key.destination) {
@@ -111,7 +129,7 @@ pub(super) fn judge(check: &Check, query: &mut Query) -> Judgement {
 }
 
 #[inline(never)]
-fn allows(list: u64, check: &Check, query: &mut Query) -> bool {
+pub(super) fn allows(list: u64, check: &Check, query: &mut Query) -> bool {
     let rule = &mut query.rule.key;
     rule.list = list.to_ne_bytes();
     rule.peer = query.peer.address.bytes();

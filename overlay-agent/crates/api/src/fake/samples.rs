@@ -103,6 +103,8 @@ pub fn endpoint(name: &str) -> EndpointInfo {
         aliases: Vec::new(),
         service: None,
         ports: Vec::new(),
+        gateway: None,
+        bridge_addresses: Vec::new(),
         transit: Vec::new(),
         source_check: None,
         rules: overlay_model::policy::Rules::default(),

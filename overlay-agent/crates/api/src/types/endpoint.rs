@@ -5,8 +5,8 @@ use std::{net::IpAddr, path::PathBuf};
 use hyper::Method;
 use ipnet::{Ipv4Net, Ipv6Net};
 use overlay_model::{
-    Attachment, MacAddress, NamespaceId, PortSpec, PublishedPort, ServiceId, SourceCheck,
-    TransitPools, Vni,
+    Attachment, GatewayChoice, Joining, MacAddress, NamespaceId, PortSpec, PublishedPort,
+    ServiceId, SourceCheck, TransitPools, Vni,
     policy::{EndpointPolicy, Rules},
 };
 use serde::{Deserialize, Serialize};
@@ -61,6 +61,9 @@ pub struct AttachRequest {
     /// container. Only within the agent.
     #[serde(skip)]
     pub id: Option<String>,
+    /// Only within the agent, and only with `id`.
+    #[serde(skip)]
+    pub joining: Option<Joining>,
 }
 
 impl Call for AttachRequest {
@@ -126,7 +129,14 @@ pub struct EndpointInfo {
     /// Ports published on this node.
     #[serde(default)]
     pub ports: Vec<PublishedPort>,
-    /// Its transit addresses, used for outside access; IPv4 first.
+    /// Whose gateway gives its container outside access, and publishes the container's own ports. Only present for
+    /// endpoints that Docker has made on a network that is not internal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<GatewayChoice>,
+    /// The addresses of its container on `docker_gwbridge`, if its policy and its counters extend to that interface.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bridge_addresses: Vec<IpAddr>,
+    /// Its transit addresses, used for outside access through `ovgw`; IPv4 first.
     #[serde(default)]
     pub transit: Vec<IpAddr>,
     /// Only present if it is off.
@@ -172,6 +182,10 @@ impl EndpointInfo {
             aliases: attachment.aliases.clone(),
             service: attachment.service,
             ports: attachment.ports.clone(),
+            gateway: attachment.gateway,
+            bridge_addresses: (attachment.bridge_port.iter())
+                .flat_map(|port| port.addresses.iter().copied())
+                .collect(),
             transit: attachment
                 .addresses()
                 .filter_map(|address| pools.address_for(address, attachment.transit))

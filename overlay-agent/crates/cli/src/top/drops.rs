@@ -88,7 +88,7 @@ fn example(event: &Event) -> String {
         name.map_or_else(String::new, |name| format!("{before}{name}{after}"))
     };
     let network = named(" on ", &event.network, "");
-    if event.place == "to_container" {
+    if matches!(event.place.as_str(), "to_container" | "to_bridged") {
         // The endpoint is the one whose rules have decided: the sender or the receiver.
         let endpoint = named(", at ", &event.endpoint, "");
         return format!("{time} {source} → {destination}{network}{endpoint}");

@@ -248,7 +248,7 @@ impl KernelDatapath {
                 tcx::attach(program, name, hook, &pin)
             }
             AttachMode::Clsact => {
-                // The other devices are ours, and their qdiscs go with them.
+                // The other devices are ours or a container's, and their qdiscs go with them.
                 let is_foreign = matches!(
                     hook.program,
                     Program::FromUnderlay | Program::FromLayer3 | Program::ToUnderlay
@@ -334,6 +334,8 @@ impl Datapath for KernelDatapath {
             | Program::FromDns
             | Program::ToUnderlay
             | Program::ToContainer
+            | Program::FromBridged
+            | Program::ToBridged
             | Program::FromLayer3 => self.attach_to_device(hook),
         };
         attached.map_err(|error| failed("attach", attachment(hook), error))

@@ -88,8 +88,13 @@ impl DatapathConfig {
     }
 }
 
-/// The programs that are only loaded for the first device that needs them: most hosts have none.
-pub(super) const ON_DEMAND: [Program; 2] = [Program::FromLayer3, Program::ToContainer];
+/// The programs that are only loaded for the first device that needs them: many hosts have none.
+pub(super) const ON_DEMAND: [Program; 4] = [
+    Program::FromLayer3,
+    Program::ToContainer,
+    Program::FromBridged,
+    Program::ToBridged,
+];
 
 /// Loads the programs and replaces the pins of their older versions. Maps that are pinned are used again, the others are
 /// created. With `earlier_flows`, the programs also use the flow tables of that generation.
@@ -101,7 +106,9 @@ pub(super) fn load(
     let is_wanted = |program: &Program| match *program {
         Program::Socket(_) => config.sockets.is_some(),
         Program::XdpUnderlay => config.xdp,
-        Program::FromLayer3 | Program::ToContainer => pins.program(program_name(*program)).exists(),
+        Program::FromLayer3 | Program::ToContainer | Program::FromBridged | Program::ToBridged => {
+            pins.program(program_name(*program)).exists()
+        }
         Program::FromContainer
         | Program::FromUnderlay
         | Program::FromTunnel
@@ -288,6 +295,8 @@ pub fn program_name(program: Program) -> &'static str {
         Program::ToUnderlay => program::TO_UNDERLAY,
         Program::FromLayer3 => program::FROM_LAYER3,
         Program::ToContainer => program::TO_CONTAINER,
+        Program::FromBridged => program::FROM_BRIDGED,
+        Program::ToBridged => program::TO_BRIDGED,
         Program::XdpUnderlay => program::XDP_UNDERLAY,
         Program::Socket(call) => match call {
             SocketCall::Connect4 => program::CONNECT4,

@@ -252,6 +252,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::new::<u32, u32>(map::RULE_EPOCH, MapType::Array).declared(EPOCHS),
         MapSpec::lru::<LogKey, LogEntry>(map::FLOW_LOG, 16_384),
         MapSpec::new::<u32, u32>(map::TRIAL, MapType::PerCpuArray).declared(1),
+        table_spec(Table::BridgePort).sized(endpoints),
     ]
 }
 

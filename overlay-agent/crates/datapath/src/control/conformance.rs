@@ -8,10 +8,10 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    BackendEntry, BackendId, ClientKey, Encap, EndpointEntry, IdentityEntry, InterfaceEntry,
-    MacAddress, NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry, PeerId, Place,
-    PolicyEntry, PortEntry, PortKey, PortPrefix, PortsKey, Protocol, RangeEntry, RingSpan,
-    RouteEntry, RuleKey, SLOTS, Target, VipEntry, Vni,
+    BackendEntry, BackendId, BridgePortEntry, ClientKey, Encap, EndpointEntry, IdentityEntry,
+    InterfaceEntry, MacAddress, NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry,
+    PeerId, Place, PolicyEntry, PortEntry, PortKey, PortPrefix, PortsKey, Protocol, RangeEntry,
+    RingSpan, RouteEntry, RuleKey, SLOTS, Target, VipEntry, Vni,
     switch::{List, ListenerKey, Station},
 };
 
@@ -202,7 +202,7 @@ pub(super) fn rows() -> Vec<Row> {
     .collect()
 }
 
-fn policy_rows() -> [Row; 7] {
+fn policy_rows() -> [Row; 8] {
     let rule = |target, set| Row::Rule(RuleKey { list: 21, target }, set);
     let ports = |port, length| {
         Row::Ports(
@@ -240,6 +240,13 @@ fn policy_rows() -> [Row; 7] {
                 address: ip("10.1.0.5"),
             },
             identity,
+        ),
+        Row::BridgePort(
+            9,
+            BridgePortEntry {
+                endpoint: 8,
+                published: 21,
+            },
         ),
         Row::Policy(8, policy),
     ]

@@ -95,6 +95,7 @@ mod tests {
             Table::Endpoint,
             Table::Interface,
             Table::Policy,
+            Table::BridgePort,
             Table::Identity,
             Table::Block,
             Table::Route,

@@ -9,10 +9,10 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    BackendEntry, BackendId, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER, IdentityEntry,
-    InterfaceEntry, NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry, PeerId, Place,
-    PolicyEntry, PortEntry, PortKey, PortPrefix, PortsKey, RangeEntry, RouteEntry, RuleKey, Slots,
-    Target, VipEntry, Vni,
+    BackendEntry, BackendId, BridgePortEntry, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER,
+    IdentityEntry, InterfaceEntry, NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry,
+    PeerId, Place, PolicyEntry, PortEntry, PortKey, PortPrefix, PortsKey, RangeEntry, RouteEntry,
+    RuleKey, Slots, Target, VipEntry, Vni,
     switch::{ListenerKey, Station},
 };
 
@@ -41,6 +41,8 @@ define_tables! {
     Rule(RuleKey, u64) in rules,
     /// The names by which rules know each address.
     Identity(Place, IdentityEntry) in identities,
+    /// The containers' ports of Docker's bridge, by the host's end of their pairs.
+    BridgePort(u32, BridgePortEntry) in bridge_ports,
     /// The lists of each container that has any, by the host's end of its pair.
     Policy(u32, PolicyEntry) in policies,
     /// The source addresses that each container may use, by the host's end of its pair.
@@ -108,7 +110,9 @@ impl fmt::Display for Key {
                 Target::Name(name) => write!(f, "name {name:x} in list {list:x}"),
                 Target::Addresses(range) => write!(f, "{range} in list {list:x}"),
             },
-            Self::Interface(ifindex) | Self::Policy(ifindex) => write!(f, "interface {ifindex}"),
+            Self::Interface(ifindex) | Self::Policy(ifindex) | Self::BridgePort(ifindex) => {
+                write!(f, "interface {ifindex}")
+            }
             Self::Port(port) => port.fmt(f),
             Self::PortRange(PortPrefix {
                 address,
@@ -210,6 +214,7 @@ impl Tables {
         self.rule_ports = Arc::clone(&other.rule_ports);
         self.rules = Arc::clone(&other.rules);
         self.identities = Arc::clone(&other.identities);
+        self.bridge_ports = Arc::clone(&other.bridge_ports);
         self.policies = Arc::clone(&other.policies);
         self
     }

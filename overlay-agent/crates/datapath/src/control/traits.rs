@@ -33,6 +33,10 @@ pub enum Program {
     FromLayer3,
     /// Egress of the host end of an endpoint that has a policy.
     ToContainer,
+    /// Ingress of a container's port of `docker_gwbridge`.
+    FromBridged,
+    /// Egress of the same.
+    ToBridged,
     /// Receipt by the driver of the underlay device, before the kernel makes a packet of it.
     XdpUnderlay,
     /// A system call of sockets, at the root of the cgroups.
@@ -50,7 +54,7 @@ pub enum Direction {
 
 impl Program {
     /// Every TC program of devices.
-    pub const OF_DEVICES: [Self; 8] = [
+    pub const OF_DEVICES: [Self; 10] = [
         Self::FromContainer,
         Self::FromUnderlay,
         Self::FromTunnel,
@@ -59,6 +63,8 @@ impl Program {
         Self::ToUnderlay,
         Self::FromLayer3,
         Self::ToContainer,
+        Self::FromBridged,
+        Self::ToBridged,
     ];
 
     pub fn all() -> impl Iterator<Item = Self> {
@@ -75,10 +81,13 @@ impl Program {
             | Self::FromTunnel
             | Self::FromLayer3
             | Self::FromDns
+            | Self::FromBridged
             | Self::XdpUnderlay => Direction::Ingress,
-            Self::FromHost | Self::ToUnderlay | Self::ToContainer | Self::Socket(_) => {
-                Direction::Egress
-            }
+            Self::FromHost
+            | Self::ToUnderlay
+            | Self::ToContainer
+            | Self::ToBridged
+            | Self::Socket(_) => Direction::Egress,
         }
     }
 }
@@ -157,6 +166,8 @@ impl Hook {
             | Program::ToUnderlay
             | Program::FromLayer3
             | Program::ToContainer
+            | Program::FromBridged
+            | Program::ToBridged
             | Program::XdpUnderlay => format!("interface {}", self.ifindex),
         }
     }

@@ -80,6 +80,8 @@ pub struct Container {
     pub stop_timeout: Duration,
     /// The ports of `--publish`, unless another driver publishes them.
     pub ports: Vec<PortRequest>,
+    /// The ports of `--publish`, if another driver publishes them.
+    pub foreign_ports: Vec<PortRequest>,
     /// Whether `NetworkSettings.Ports` lists any port. Only Docker's own drivers can report ports there.
     pub has_listed_ports: bool,
     /// When it was last started, nanoseconds since 1970; 0 if Docker does not say.

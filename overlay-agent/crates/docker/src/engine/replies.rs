@@ -140,10 +140,11 @@ objects! {
 pub(super) fn container(found: ContainerReply) -> Container {
     let (id, name) = (found.id, found.name.trim_start_matches('/').to_owned());
     let mut published = found.network_settings.ports.values();
-    let ports = if published.all(Vec::is_empty) {
-        port_requests(&found.host_config, found.config.exposed_ports.keys())
+    let requests = port_requests(&found.host_config, found.config.exposed_ports.keys());
+    let (ports, foreign_ports) = if published.all(Vec::is_empty) {
+        (requests, Vec::new())
     } else {
-        Vec::new()
+        (Vec::new(), requests)
     };
     // A negative one is no limit.
     let stop_timeout = found.config.stop_timeout.unwrap_or(STOP_TIMEOUT_S);
@@ -154,6 +155,7 @@ pub(super) fn container(found: ContainerReply) -> Container {
         is_running: found.state.running,
         stop_timeout: Duration::from_secs(u32::try_from(stop_timeout).unwrap_or(u32::MAX).into()),
         ports,
+        foreign_ports,
         has_listed_ports: !found.network_settings.ports.is_empty(),
         namespace: found.network_settings.sandbox_key.into(),
         image: found.image,

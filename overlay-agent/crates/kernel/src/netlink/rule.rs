@@ -87,11 +87,13 @@ impl Socket {
     }
 
     /// Adds rules: UDP packets from these source ports, in the address family of `like`, look up their route in `table`
-    /// unless the main table has one that is no default route. It is no error if there are such rules.
+    /// unless the main table has one that is no default route. Packets to `regardless` use `table` even then. It is no error if
+    /// there are such rules.
     pub fn add_udp_port_rules(
         &mut self,
         like: IpAddr,
         ports: &[RangeInclusive<u16>],
+        regardless: Option<IpNet>,
         table: u32,
     ) -> Result<(), Error> {
         // Rules of one priority stay in the order in which they were added.
@@ -106,13 +108,24 @@ impl Socket {
             if start > end {
                 continue;
             }
-            let mut rule = to_table(family(like), table);
-            rule.attributes.extend([
-                RuleAttribute::Priority(BEFORE_MAIN),
-                RuleAttribute::IpProtocol(IpProtocol::Udp),
-                RuleAttribute::SourcePortRange(RulePortRange { start, end }),
-            ]);
-            self.ensure_rule(rule, format!("a routing rule for port {start}/udp"))?;
+            let rule = |priority| {
+                let mut rule = to_table(family(like), table);
+                rule.attributes.extend([
+                    RuleAttribute::Priority(priority),
+                    RuleAttribute::IpProtocol(IpProtocol::Udp),
+                    RuleAttribute::SourcePortRange(RulePortRange { start, end }),
+                ]);
+                rule
+            };
+            let what = format!("a routing rule for port {start}/udp");
+            self.ensure_rule(rule(BEFORE_MAIN), what.clone())?;
+            if let Some(subnet) = regardless {
+                let mut rule = rule(BEFORE_MAIN - 1);
+                rule.header.dst_len = subnet.prefix_len();
+                rule.attributes
+                    .push(RuleAttribute::Destination(subnet.network()));
+                self.ensure_rule(rule, what)?;
+            }
         }
         Ok(())
     }

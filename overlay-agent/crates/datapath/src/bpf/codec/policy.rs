@@ -1,4 +1,4 @@
-//! `POLICY`, `IDENTITY`, `RULE` and `RULE_PORTS`.
+//! `POLICY`, `BRIDGE_PORT`, `IDENTITY`, `RULE` and `RULE_PORTS`.
 
 use std::net::Ipv6Addr;
 
@@ -7,10 +7,11 @@ use ipnet::{IpNet, Ipv6Net};
 use overlay_common::{
     address::Address,
     policy::{
-        self, Identity, KIND_IPV4, KIND_IPV6, KIND_NAME, POLICY_AUDIT, POLICY_PENDING, Policy,
+        self, BridgePort, Identity, KIND_IPV4, KIND_IPV6, KIND_NAME, POLICY_AUDIT, POLICY_PENDING,
+        Policy,
     },
 };
-use overlay_model::{IdentityEntry, PolicyEntry, PortsKey, RuleKey, Target, Vni};
+use overlay_model::{BridgePortEntry, IdentityEntry, PolicyEntry, PortsKey, RuleKey, Target, Vni};
 
 use super::{
     Codec, flag,
@@ -43,6 +44,25 @@ impl Codec for PolicyEntry {
             vni: Vni::decode(value.vni)?,
             is_audited: value.flags & POLICY_AUDIT != 0,
             is_pending: value.flags & POLICY_PENDING != 0,
+        })
+    }
+}
+
+impl Codec for BridgePortEntry {
+    type Encoded = BridgePort;
+
+    fn encode(self) -> BridgePort {
+        BridgePort {
+            published: self.published,
+            endpoint: self.endpoint,
+            _reserved: 0,
+        }
+    }
+
+    fn decode(value: BridgePort) -> Option<Self> {
+        Some(Self {
+            endpoint: value.endpoint,
+            published: value.published,
         })
     }
 }

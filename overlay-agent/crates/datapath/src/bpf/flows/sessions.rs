@@ -46,10 +46,16 @@ impl Flows {
         (own, peer): (SocketAddr, SocketAddr),
         opener: Opener,
     ) -> Result<bool, Error> {
+        let is_inside = endpoint.addresses().any(|address| address == own.ip());
+        let scope = if is_inside {
+            FlowKey::scope(endpoint.vni.into(), protocol.number())
+        } else {
+            FlowKey::interface_scope(endpoint.host_ifindex, protocol.number())
+        };
         let key = FlowKey {
             source: own.ip().into(),
             destination: peer.ip().into(),
-            scope: FlowKey::scope(endpoint.vni.into(), protocol.number()),
+            scope,
             source_port: own.port().to_be_bytes(),
             destination_port: peer.port().to_be_bytes(),
         };

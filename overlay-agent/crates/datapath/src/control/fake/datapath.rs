@@ -68,6 +68,7 @@ impl State {
                 | Row::Ports(..)
                 | Row::Rule(..)
                 | Row::Identity(..)
+                | Row::BridgePort(..)
                 | Row::Policy(..)
                 | Row::Node(..) => return false,
                 Row::Ring(_, slots) => {

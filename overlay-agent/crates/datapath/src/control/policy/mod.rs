@@ -12,8 +12,9 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    Attachment, ClusterNetwork, IdentityEntry, Place, PolicyEntry, ServiceId, Vni,
-    policy::{Direction, Names, ServicePolicy},
+    Attachment, BridgePortEntry, ClusterNetwork, IdentityEntry, Place, PolicyEntry, ServiceId, Vni,
+    policy::{Direction, Names, ServicePolicy, targets},
+    rule::{Peer, Rule},
 };
 
 pub use self::{
@@ -27,7 +28,13 @@ use self::{
 use super::{Change, Key, Row, Table, Tables, order::rank};
 
 /// The tables that are planned here.
-pub const TABLES: [Table; 4] = [Table::Ports, Table::Rule, Table::Identity, Table::Policy];
+pub const TABLES: [Table; 5] = [
+    Table::Ports,
+    Table::Rule,
+    Table::Identity,
+    Table::BridgePort,
+    Table::Policy,
+];
 
 /// How many names of addresses are remembered beyond those in use.
 const MAX_REMEMBERED: usize = 65_536;
@@ -41,6 +48,8 @@ pub struct Policies {
     lists: BTreeMap<u64, (usize, Vec<Key>)>,
     /// How many endpoints have a policy, by network; never 0. Only these networks need identities.
     networks: BTreeMap<Vni, usize>,
+    /// By the host end of the endpoint: its port of Docker's bridge, and the list of the ports that Docker publishes.
+    bridge_ports: BTreeMap<u32, (u32, u64)>,
     identities: Identities,
     /// What the previous agent has written, until the gossip has told this one.
     inherited: BTreeMap<Place, IdentityEntry>,
@@ -104,8 +113,10 @@ impl Policies {
 
     pub(super) fn set_endpoint(&mut self, endpoint: &Attachment, network: Option<&ClusterNetwork>) {
         if endpoint.conflict.is_some() {
+            self.isolate_bridge_port(endpoint, network);
             return self.remove_endpoint(endpoint);
         }
+        self.set_bridge_port(endpoint);
         let (vni, names) = (endpoint.vni, endpoint.names());
         for place in endpoint.addresses().map(|address| Place { vni, address }) {
             self.identities.set_local(place, names.clone());
@@ -130,6 +141,56 @@ impl Policies {
         self.set_policy(endpoint.host_ifindex, entry);
     }
 
+    fn set_bridge_port(&mut self, endpoint: &Attachment) {
+        let Some(port) = &endpoint.bridge_port else {
+            return self.remove_bridge_port(endpoint);
+        };
+        let rule = |port| Rule {
+            peer: Peer::Any,
+            ports: targets(port),
+        };
+        let rules: Vec<Rule> = endpoint.docker_ports.iter().map(rule).collect();
+        let entry = BridgePortEntry {
+            endpoint: endpoint.host_ifindex,
+            published: self.hold(&List::new(rules.iter(), None)),
+        };
+        self.remove_bridge_port(endpoint);
+        self.bridge_ports
+            .insert(entry.endpoint, (port.ifindex, entry.published));
+        let row = Row::BridgePort(port.ifindex, entry);
+        self.want(row.key(), Some(row));
+    }
+
+    /// The programs close the bridge port of an isolated endpoint. Without a policy, there is no reason for that.
+    pub(super) fn isolate_bridge_port(
+        &mut self,
+        endpoint: &Attachment,
+        network: Option<&ClusterNetwork>,
+    ) {
+        if Subject::new(endpoint, network).has_policy() {
+            self.set_bridge_port(endpoint);
+        } else {
+            self.remove_bridge_port(endpoint);
+        }
+    }
+
+    pub(super) fn remove_bridge_port(&mut self, endpoint: &Attachment) {
+        let Some((port, published)) = self.bridge_ports.remove(&endpoint.host_ifindex) else {
+            return;
+        };
+        self.release(published);
+        // Another endpoint of the container may have taken it over.
+        let entry = self.wanted.bridge_ports.get(&port);
+        if entry.is_some_and(|it| it.endpoint == endpoint.host_ifindex) {
+            self.want(Key::BridgePort(port), None);
+        }
+    }
+
+    pub(super) fn bridge_ports(&self) -> impl Iterator<Item = u32> {
+        self.wanted.bridge_ports.keys().copied()
+    }
+
+    /// Leaves its port of Docker's bridge as it is.
     pub(super) fn remove_endpoint(&mut self, endpoint: &Attachment) {
         self.set_policy(endpoint.host_ifindex, None);
         let vni = endpoint.vni;

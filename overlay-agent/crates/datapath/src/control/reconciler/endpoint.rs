@@ -115,7 +115,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// Disconnects an endpoint, also if only parts of it are left. Every step is tried; the first failure is
     /// returned.
     pub fn remove(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
-        let outcome = self.isolate(attachment);
+        self.policies.remove_bridge_port(attachment);
+        let outcome = self.write_policies([]).and(self.cut_off(attachment));
         let hook = hook(attachment);
         self.hooks.remove(&hook);
         outcome.and(self.datapath.detach(hook))
@@ -124,6 +125,12 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// Isolates an endpoint: no packets reach it, and its own packets are dropped at its hook, which stays. What
     /// cannot be written now is written by the next audit.
     pub fn isolate(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
+        let network = self.desired.network_by_vni(attachment.vni);
+        self.policies.isolate_bridge_port(attachment, network);
+        self.write_policies([]).and(self.cut_off(attachment))
+    }
+
+    fn cut_off(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
         let mut outcome = match attachment.cookie {
             Some(cookie) => self.leave(cookie, attachment.vni),
             None => Ok(()),

@@ -297,6 +297,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             | Program::FromHost
             | Program::FromDns
             | Program::ToContainer
+            | Program::FromBridged
+            | Program::ToBridged
             | Program::Socket(_) => true,
         });
         hooks.extend(planner::underlay_hooks(self.facts()));
@@ -445,6 +447,11 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             ifindex: probe.ifindex,
         }));
         hooks.extend(self.policies.interfaces().map(policies::hook));
+        hooks.extend(
+            self.policies
+                .bridge_ports()
+                .flat_map(policies::bridge_hooks),
+        );
         hooks.extend(self.gateway_hooks());
         if self.sockets.are_balanced {
             hooks.extend(SocketCall::ALL.map(Hook::of_sockets));

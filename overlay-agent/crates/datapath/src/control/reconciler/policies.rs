@@ -24,6 +24,11 @@ pub(super) fn hook(ifindex: u32) -> Hook {
     }
 }
 
+/// Both directions of a port of Docker's bridge.
+pub(super) fn bridge_hooks(ifindex: u32) -> [Hook; 2] {
+    [Program::FromBridged, Program::ToBridged].map(|program| Hook { program, ifindex })
+}
+
 /// The networks whose policies differ.
 pub(super) fn changed_networks(before: &Desired, after: &Desired) -> BTreeSet<Vni> {
     let of = |desired: &Desired| -> BTreeSet<(Vni, [Option<String>; 3])> {
@@ -53,6 +58,13 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     pub fn policies(&self) -> &Policies {
         &self.policies
+    }
+
+    /// Whether the programs see the packets of a port of Docker's bridge.
+    pub fn watches_bridge_port(&self, ifindex: u32) -> bool {
+        bridge_hooks(ifindex)
+            .iter()
+            .all(|it| self.hooks.contains(it))
     }
 
     /// Takes over the names of other nodes' endpoints and of services. Returns the services that have changed, and
@@ -116,6 +128,11 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
                 && self.stored(&change.key())?.is_none()
             {
                 first.insert(ifindex);
+            } else if let Change::Put(Row::BridgePort(_, entry)) = *change
+                && self.policies.has(entry.endpoint)
+            {
+                // The connections at that port are new to this endpoint.
+                first.insert(entry.endpoint);
             }
         }
         let running = running
@@ -139,7 +156,26 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
                 self.lead_through_policy(ifindex)?;
             }
         }
+        // Last, so that the first packet finds its policy.
+        changes
+            .iter()
+            .try_for_each(|it| self.follow_bridge_port(it))?;
         self.register_connections(&running);
+        Ok(())
+    }
+
+    fn follow_bridge_port(&mut self, change: &Change) -> Result<(), OperationError> {
+        let Key::BridgePort(ifindex) = change.key() else {
+            return Ok(());
+        };
+        let is_wanted = matches!(change, Change::Put(_));
+        for hook in bridge_hooks(ifindex) {
+            if is_wanted && !self.hooks.contains(&hook) && self.attach_or_forget(hook)? {
+                self.hooks.insert(hook);
+            } else if !is_wanted && self.hooks.remove(&hook) {
+                self.datapath.detach(hook)?;
+            }
+        }
         Ok(())
     }
 

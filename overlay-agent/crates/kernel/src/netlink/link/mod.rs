@@ -27,6 +27,7 @@ const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
 const IFLA_MTU: u16 = 4;
 const IFLA_LINK: u16 = 5;
+const IFLA_MASTER: u16 = 10;
 const IFLA_OPERSTATE: u16 = 16;
 const IFLA_LINKINFO: u16 = 18;
 const IFLA_IFALIAS: u16 = 20;
@@ -54,6 +55,8 @@ pub struct Link {
     pub kind: Option<String>,
     /// Kind of the interface that it is a port of, such as `bridge`, `bond` or `vrf`.
     pub port_of: Option<String>,
+    /// Index of that interface.
+    pub master: Option<u32>,
     pub mac: Option<MacAddress>,
     /// Largest layer-3 packet, bytes.
     pub mtu: u32,
@@ -101,6 +104,7 @@ impl Link {
             group: 0,
             kind: None,
             port_of: None,
+            master: None,
             mac: None,
             mtu: 0,
             ipv4_aggregate: 0,
@@ -119,6 +123,7 @@ impl Link {
                 IFLA_IFALIAS => link.alias = Some(text(value)),
                 IFLA_GROUP => link.group = parse_u32(value)?,
                 IFLA_ADDRESS => link.mac = mac(value),
+                IFLA_MASTER => link.master = Some(parse_u32(value)?),
                 IFLA_MTU => link.mtu = parse_u32(value)?,
                 IFLA_GSO_IPV4_MAX_SIZE => link.ipv4_aggregate = parse_u32(value)?,
                 IFLA_OPERSTATE => link.operational_state = parse_u8(value)?.into(),

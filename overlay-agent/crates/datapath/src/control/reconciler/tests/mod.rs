@@ -9,7 +9,9 @@ use std::{
     net::IpAddr,
 };
 
-use overlay_model::{Balanced, Place, Protocol, PublishMode, PublishedPort, ServiceId, Task};
+use overlay_model::{
+    Balanced, BridgePort, Place, Protocol, PublishMode, PublishedPort, ServiceId, Task,
+};
 use proptest::prelude::*;
 
 use self::{
@@ -148,6 +150,38 @@ fn a_failed_attachment_leaves_nothing() {
     assert_eq!(world.datapath.state.borrow().hooks, hooks);
     world.audit();
     assert_eq!(Tables::read(&world.datapath).unwrap(), before);
+}
+
+#[test]
+fn a_bridge_port_passes_from_one_endpoint_to_another_and_goes_with_the_last() {
+    const PORT: u32 = 500;
+    let mut world = World::new(desired(&[], None));
+    world.sync().unwrap();
+    let [mut first, mut second] = [3, 4].map(attachment);
+    for endpoint in [&mut first, &mut second] {
+        world.reconciler.add(endpoint).unwrap();
+        endpoint.bridge_port = Some(BridgePort {
+            ifindex: PORT,
+            addresses: Vec::new(),
+        });
+        world.reconciler.update_policies([&*endpoint]).unwrap();
+    }
+    let holder = |world: &World| {
+        let entry = Tables::read(&world.datapath)
+            .unwrap()
+            .bridge_ports
+            .get(&PORT)
+            .copied();
+        let state = world.datapath.state.borrow();
+        let hooks = state.hooks.keys().filter(|hook| hook.ifindex == PORT);
+        (entry.map(|it| it.endpoint), hooks.count())
+    };
+
+    world.reconciler.remove(&first).unwrap();
+    assert_eq!(holder(&world), (Some(second.host_ifindex), 2));
+
+    world.reconciler.remove(&second).unwrap();
+    assert_eq!(holder(&world), (None, 0));
 }
 
 #[test]

@@ -1,0 +1,106 @@
+//! Whose gateway leads a container of Docker's to the outside, and publishes its own ports.
+
+use std::{fmt, net::IpAddr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Protocol, PublishedPort, rule::Ports};
+
+/// The setting of a host.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum HostGateway {
+    /// `docker_gwbridge`, as with Docker's overlay driver.
+    Docker,
+    /// `ovgw`.
+    Overlay,
+}
+
+/// The gateway of an endpoint, and why it is not Docker's.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum GatewayChoice {
+    /// `docker_gwbridge`.
+    Docker,
+    /// `ovgw`, by the setting of the host when the container started.
+    Overlay,
+    /// `ovgw`, because the container is on a network with IPv6.
+    OverlayIpv6,
+    /// `ovgw`, because `docker_gwbridge` or its subnet was nearly full.
+    OverlayOverflow,
+    /// `ovgw`, because one UDP port of the task is published both with `mode: host` and in the routing mesh.
+    OverlaySharedPort,
+    /// `ovgw`, because Docker is older than version 28.
+    OverlayOldDocker,
+    /// `ovgw`, because the container got outside access while it was running with a network policy.
+    OverlayRunning,
+}
+
+impl GatewayChoice {
+    /// Why a host that prefers Docker's gateway has not chosen it, as a clause.
+    pub fn exception(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Docker | Self::Overlay => return None,
+            Self::OverlayIpv6 => "it is on a network with IPv6",
+            Self::OverlayOverflow => "docker_gwbridge or its subnet was nearly full",
+            Self::OverlaySharedPort => {
+                "one of its UDP ports is published both with `mode: host` and in the routing mesh"
+            }
+            Self::OverlayOldDocker => "Docker is older than version 28",
+            Self::OverlayRunning => {
+                "it got outside access while it was running with a network policy"
+            }
+        })
+    }
+}
+
+/// What Docker has told about a container that joins a network.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Joining {
+    pub occasion: Occasion,
+    /// The ports that its gateway publishes; 0 stands for a port that is chosen later.
+    pub ports: Vec<PublishedPort>,
+    /// Its own ports to which those of its service lead, if the cluster knows the service.
+    pub service_targets: Vec<Ports>,
+}
+
+impl Joining {
+    /// Replies from an unbound UDP socket can only be routed by their port, so all its clients must come through one gateway.
+    pub fn shares_udp_port(&self) -> bool {
+        let mut own = self.ports.iter().filter(|it| it.protocol == Protocol::Udp);
+        own.any(|own| {
+            self.service_targets.iter().any(|other| {
+                let (first, last) = own.targets().into_inner();
+                matches!(*other, Ports::Range(Protocol::Udp, from, to) if from <= last && first <= to)
+            })
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Occasion {
+    #[default]
+    Start,
+    /// `docker network connect` for a running container.
+    Connect,
+    /// The agent replaces a lost endpoint. Docker does not know of that, so the container keeps its gateway.
+    Repair,
+}
+
+/// A container's interface on `docker_gwbridge`.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct BridgePort {
+    /// Index of the host end.
+    pub ifindex: u32,
+    pub addresses: Vec<IpAddr>,
+}
+
+impl fmt::Display for HostGateway {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Docker => "docker",
+            Self::Overlay => "overlay",
+        })
+    }
+}

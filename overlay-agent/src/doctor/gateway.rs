@@ -1,0 +1,98 @@
+//! Whose gateway Docker's containers use.
+
+use std::collections::BTreeSet;
+
+use overlay_api::{advice::restart_agent, types::Check};
+use overlay_model::{GatewayChoice, HostGateway};
+
+use super::{fail, ok, some_of, warn};
+use crate::{
+    plumbing::{GATEWAY_NAME, docker_gateway::NAME as BRIDGE, reliance},
+    shared::Shared,
+};
+
+const NAME: &str = "gateway";
+
+pub(super) fn checks(shared: &Shared) -> Vec<Check> {
+    let settings = &shared.settings;
+    let gateway = shared.summary().host_gateway;
+    match gateway {
+        Some(HostGateway::Docker) => {
+            let detail = format!(
+                "containers use Docker's gateway ({BRIDGE}) for outside access, `-p` and `mode: host`"
+            );
+            let mut checks = vec![ok(NAME, detail)];
+            checks.extend(relying_rules(shared));
+            checks.extend(exceptions(shared));
+            checks
+        }
+        Some(HostGateway::Overlay) if settings.docker.is_for_swarm && settings.outside.enabled => {
+            let detail = format!(
+                "containers use the agent's gateway ({GATEWAY_NAME}); with Docker 28 or later, `outside.gateway: docker` gives \
+                 Docker's to those that start afterwards"
+            );
+            vec![ok(NAME, detail)]
+        }
+        Some(HostGateway::Overlay) | None => Vec::new(),
+    }
+}
+
+fn relying_rules(shared: &Shared) -> Option<Check> {
+    let rules = reliance::rules(shared.transit_pools()?);
+    let rules: Vec<String> = rules.iter().map(|rule| format!("`{rule}`")).collect();
+    let detail = format!(
+        "these rules name {GATEWAY_NAME} or the transit pool, so they do not apply to containers on Docker's gateway: {}",
+        some_of(&rules)
+    );
+    if rules.is_empty() {
+        None
+    } else if shared.settings.outside.gateway.is_some() {
+        Some(ok(NAME, format!("{detail} (outside.gateway)")))
+    } else {
+        let remedy = format!(
+            "repeat them for {BRIDGE}; or set `outside.gateway: overlay`, then {} and the containers. If they are only meant for \
+             the routing mesh, set `outside.gateway: docker`",
+            restart_agent()
+        );
+        Some(fail(NAME, detail, remedy))
+    }
+}
+
+/// The containers that have our gateway all the same, by reason.
+fn exceptions(shared: &Shared) -> Vec<Check> {
+    let directory = shared.directory();
+    let restart = "restart them to give them Docker's";
+    let kinds = [
+        (GatewayChoice::OverlayIpv6, None),
+        (GatewayChoice::OverlaySharedPort, None),
+        (GatewayChoice::Overlay, None),
+        (GatewayChoice::OverlayRunning, Some(restart)),
+        (
+            GatewayChoice::OverlayOldDocker,
+            Some("upgrade Docker, or set `outside.gateway: overlay`"),
+        ),
+        (
+            GatewayChoice::OverlayOverflow,
+            Some(
+                "they work, but see docs/gateway.md for what differs; put containers without outside access on internal networks, or set `outside.gateway: overlay` to treat all alike",
+            ),
+        ),
+    ];
+    let check = |(kind, remedy): (GatewayChoice, Option<&str>)| {
+        let endpoints = directory.iter().filter(|it| it.gateway == Some(kind));
+        let names: BTreeSet<String> = endpoints.map(|it| it.name.clone()).collect();
+        let names = Vec::from_iter(names);
+        let reason = kind
+            .exception()
+            .unwrap_or("it started with another setting");
+        let detail = format!(
+            "each of these containers uses {GATEWAY_NAME}, because {reason}: {}",
+            some_of(&names)
+        );
+        (!names.is_empty()).then(|| match remedy {
+            Some(remedy) => warn(NAME, detail, remedy),
+            None => ok(NAME, detail),
+        })
+    };
+    kinds.into_iter().filter_map(check).collect()
+}

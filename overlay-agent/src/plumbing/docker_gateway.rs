@@ -1,0 +1,77 @@
+//! `docker_gwbridge`, on which Docker gives an interface to every container whose networks have no gateway.
+
+use std::{fs, path::Path};
+
+use ipnet::IpNet;
+use overlay_kernel::netlink::{Error, Link, Namespace, Socket};
+use overlay_model::{Attachment, BridgePort, is_link_local};
+
+use super::{
+    docker_ranges::{BRIDGES, bridge},
+    routes,
+};
+
+pub(crate) const NAME: &str = BRIDGES[0];
+
+/// Its IPv4 subnet; `None` until Docker has made it.
+pub(crate) fn subnet() -> Option<IpNet> {
+    Some(bridge(&mut Socket::open().ok()?, NAME).ok()??.trunc())
+}
+
+/// The number of its ports. Netlink would send all their attributes and statistics.
+pub(crate) fn count_ports() -> usize {
+    let ports = Path::new("/sys/class/net").join(NAME).join("brif");
+    fs::read_dir(ports).map_or(0, Iterator::count)
+}
+
+/// The host end with this index, if it is a port of the bridge.
+pub(crate) fn port(host: &mut Socket, ifindex: u32) -> Result<Option<Link>, Error> {
+    let Some(bridge) = host.find_link(NAME)? else {
+        return Ok(None);
+    };
+    match host.link_by_index(ifindex) {
+        Ok(link) => Ok(Some(link).filter(|link| link.master == Some(bridge.ifindex))),
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// The interface that a container has on the bridge.
+pub(crate) fn find_port(container: &Namespace) -> Result<Option<BridgePort>, Error> {
+    let (mut host, mut inside) = (Socket::open()?, Socket::open_in(container)?);
+    for link in inside.links()? {
+        // The peer may be in a third namespace, where its index means something else.
+        if let Some(ifindex) = link.peer_ifindex
+            && port(&mut host, ifindex)?.is_some_and(|it| it.peer_ifindex == Some(link.ifindex))
+        {
+            let addresses = inside.addresses(link.ifindex)?.into_iter();
+            let addresses = addresses.map(|it| it.address);
+            let addresses = addresses.filter(|it| !is_link_local(*it)).collect();
+            return Ok(Some(BridgePort { ifindex, addresses }));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether a container has an IPv4 default route, so that Docker will give it no new interface on the bridge.
+pub(crate) fn has_default_route(container: &Namespace) -> Result<bool, Error> {
+    let mut inside = Socket::open_in(container)?;
+    Ok(routes::default_interface(&mut inside, [0_u8; 4].into()).is_some())
+}
+
+/// Sets the host end of an endpoint's bridge port down or up. Unlike its own end, the container cannot undo that.
+pub(crate) fn set_closed(endpoint: &Attachment, is_closed: bool) -> Result<(), Error> {
+    // After a reboot, another container may have that index.
+    let (Some(known), Some(_)) = (
+        &endpoint.bridge_port,
+        Namespace::find(&endpoint.netns, endpoint.namespace)?,
+    ) else {
+        return Ok(());
+    };
+    let mut host = Socket::open()?;
+    match port(&mut host, known.ifindex)? {
+        Some(link) if is_closed && link.is_up() => host.set_down(link.ifindex),
+        Some(link) if !is_closed && !link.is_up() => host.set_up(link.ifindex),
+        Some(_) | None => Ok(()),
+    }
+}

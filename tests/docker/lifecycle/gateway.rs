@@ -1,0 +1,333 @@
+//! Docker's gateway carries the egress and the own ports of our containers, and their policies hold there. Before Docker 28, a
+//! host keeps our gateway.
+
+use std::{
+    io::{Read as _, Write as _},
+    net::TcpStream,
+    time::Duration,
+};
+
+use overlay_tests::traffic::{RequestKind, Target};
+
+use crate::{A, AGREED, B, CLIENT, NAMES, SERVICE, Scene};
+
+const RUN: &str = "docker run --detach --stop-signal KILL --network ours";
+const TASK: &str = "docker exec $(docker ps --quiet --filter name=proxy)";
+
+/// curl's exit status if a connection is refused.
+const REFUSED: u8 = 7;
+
+impl Scene {
+    /// A swarm of `a` alone, with a task `proxy`. Both hosts have a server at port 80. `None` if Docker is too old.
+    fn with_proxy(labels: &str) -> Option<Self> {
+        let scene = Self::boot(&NAMES[..=B]);
+        let (own, server) = (
+            scene.0.address(A),
+            "docker run --detach --network host box:1",
+        );
+        scene.sh(A, overlay_tests::debian::docker::INSTALL_PACKAGE);
+        scene.sh(B, server);
+        scene.sh(A, &format!(
+            "{server}; docker swarm init --advertise-addr {own}
+            docker network create --driver overlay-ebpf:latest --attachable ours
+            {SERVICE} --name proxy --network ours {labels} --publish mode=host,published=8080,target=80 --publish 8081:80 \
+                --publish 8081:80/udp box:1"
+        ));
+        for port in [8080, 8081] {
+            scene.port(A, port).await_answer(AGREED).expect("an answer");
+        }
+        if scene.has_docker_gateway(A) {
+            return Some(scene);
+        }
+        println!("note: this Docker is too old for its gateway to serve our containers");
+        assert_eq!(scene.gateway_of("proxy"), "overlay");
+        None
+    }
+
+    pub(crate) fn has_docker_gateway(&self, place: usize) -> bool {
+        let major = self.sh(
+            place,
+            "docker version --format '{{.Server.Version}}' | cut -d. -f1",
+        );
+        major.parse::<u32>().expect("a version") >= 28
+    }
+
+    fn gateway_of(&self, container: &str) -> String {
+        let inspect = format!(
+            "overlay endpoint inspect $(docker ps --format '{{{{.Names}}}}' --filter name={container}) |
+            grep -oP -m1 '\"gateway\": \"\\K[^\"]+'"
+        );
+        self.await_success(A, &inspect);
+        self.sh(A, &inspect)
+    }
+
+    /// A script that succeeds if `command`, which runs curl somewhere, ends with this status for the server on `b`.
+    fn to_outside(&self, command: &str, status: u8) -> String {
+        let server = self.0.address(B);
+        format!(
+            "status=0; {command} curl --max-time 3 {server} || status=$?; test $status = {status}"
+        )
+    }
+
+    fn set_label(&self, change: &str) {
+        self.sh(
+            A,
+            &format!("docker service update --detach --no-resolve-image --label-{change} proxy"),
+        );
+    }
+
+    /// A connection to `mode: host`, whose server waits for the request.
+    fn open_connection(&self) -> TcpStream {
+        let to = self.port(A, 8080).to;
+        self.client()
+            .connect(to, Duration::from_secs(10))
+            .expect("a connection")
+    }
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn docker_serves_the_ports_and_the_egress_of_a_new_host() {
+    let Some(scene) = Scene::with_proxy("") else {
+        return;
+    };
+    let (own, outside) = (scene.0.address(A), scene.0.address(B));
+
+    assert_eq!(scene.gateway_of("proxy"), "docker");
+    scene.sh(A, "docker port $(docker ps --quiet --filter name=proxy) | grep 8080; curl --max-time 3 '[::1]:8080'");
+    scene.await_success(A, "docker service ps proxy | grep '8080->80'");
+    let mesh = scene.port(A, 8081).request_many(1).expect("a request");
+    assert!(
+        mesh.answers().keys().any(|answer| answer.ends_with(CLIENT)),
+        "{mesh:?}"
+    );
+
+    // A client in the bridge's subnet, and one that needs no routing rules.
+    scene.sh(A, &format!(
+        "docker network create --driver overlay-ebpf:latest --attachable other
+        docker run --detach --stop-signal KILL --network other --name plain box:1
+        docker exec plain bash -c 'exec 3<>/dev/udp/{own}/8081; echo >&3; timeout 5 head -1 <&3'
+        test $(nsenter --net=$(docker inspect --format '{{{{.NetworkSettings.SandboxKey}}}}' plain) ip rule | wc --lines) = 3"
+    ));
+
+    let sent = "curl --silent --unix-socket /run/overlay/agent.sock agent/traffic | tr -d ' \\n' |
+        grep -oP '\"name\":\"plain\".*?\"sent\":{\"packets\":\\K\\d+' | head -1";
+    let count = || scene.sh(A, sent).parse::<u64>().expect("a number");
+    let before = count();
+    scene.sh(A, &scene.to_outside("docker exec plain", 0));
+    assert!(count() >= before + 3);
+    scene.sh(A, &format!(
+        "overlay explain plain {outside}:80 | grep docker_gwbridge; overlay explain {CLIENT} {own}:8080 | grep 'Docker publishes'
+        iptables --insert DOCKER-USER --in-interface docker_gwbridge --destination {outside} --jump REJECT"
+    ));
+    scene.sh(A, &scene.to_outside("docker exec plain", REFUSED));
+    scene.sh(A, "iptables --delete DOCKER-USER 1; overlay doctor");
+
+    one_udp_socket_answers_at_both_kinds_of_port(&scene);
+    a_rule_for_our_gateway_is_reported(&scene);
+    a_full_bridge_leaves_room_for_dockers_containers(&scene);
+    the_setting_is_remembered_and_moves_no_container(&scene);
+}
+
+fn one_udp_socket_answers_at_both_kinds_of_port(scene: &Scene) {
+    scene.sh(A, &format!(
+        "{SERVICE} --name both --network ours --publish mode=host,published=8090,target=80,protocol=udp --publish 8091:80/udp box:1"
+    ));
+    for port in [8090, 8091] {
+        let target = Target {
+            kind: RequestKind::Udp,
+            ..scene.port(A, port)
+        };
+        target.await_answer(AGREED).expect("an answer");
+    }
+    assert_eq!(scene.gateway_of("both"), "overlay-shared-port");
+}
+
+fn a_rule_for_our_gateway_is_reported(scene: &Scene) {
+    scene.sh(
+        A,
+        "iptables --insert DOCKER-USER --in-interface ovgw --destination 203.0.113.9 --jump DROP
+        if overlay doctor >/tmp/doctor; then exit 1; fi
+        grep 203.0.113.9 /tmp/doctor; grep 'outside.gateway' /tmp/doctor
+        iptables --insert DOCKER-USER --in-interface docker_gwbridge --destination 203.0.113.9 --jump DROP
+        overlay doctor",
+    );
+}
+
+fn a_full_bridge_leaves_room_for_dockers_containers(scene: &Scene) {
+    scene.sh(A, &format!(
+        "seq 900 | sed 's/.*/link add fill& group 77 master docker_gwbridge type veth peer name far&/' | ip -batch -
+        {RUN} --name late --publish 8082:80 box:1
+        docker network create --driver overlay --attachable dockers"
+    ));
+    assert_eq!(scene.gateway_of("late"), "overlay-overflow");
+    scene.port(A, 8082).await_answer(AGREED).expect("an answer");
+    for command in [
+        "docker exec late",
+        "docker run --rm --network dockers box:1",
+    ] {
+        scene.sh(A, &scene.to_outside(command, 0));
+    }
+    scene.sh(
+        A,
+        "overlay doctor | grep 'nearly full: late'; ip link delete group 77",
+    );
+}
+
+fn the_setting_is_remembered_and_moves_no_container(scene: &Scene) {
+    let connection = scene.open_connection();
+    scene.sh(A, &format!(
+        "cp /etc/overlay/agent.yaml /tmp; echo 'outside: {{gateway: overlay}}' >>/etc/overlay/agent.yaml
+        systemctl restart overlay-agent; {RUN} --name first box:1
+        cp /tmp/agent.yaml /etc/overlay; systemctl restart overlay-agent; {RUN} --name second box:1
+        docker network connect ours plain; overlay doctor | grep 'outside.gateway: docker'"
+    ));
+    for (container, gateway) in [
+        ("first", "overlay"),
+        ("second", "overlay"),
+        ("plain", "docker"),
+    ] {
+        assert_eq!(scene.gateway_of(container), gateway);
+        scene.sh(A, &scene.to_outside(&format!("docker exec {container}"), 0));
+    }
+    assert_answers(connection);
+}
+
+fn assert_answers(mut connection: TcpStream) {
+    let mut answer = String::new();
+    connection.write_all(b"GET /").expect("a request");
+    connection.read_to_string(&mut answer).expect("an answer");
+    assert!(answer.contains("200 OK"), "{answer}");
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn policies_hold_at_dockers_gateway_and_leave_it_the_ports() {
+    let Some(scene) = Scene::with_proxy("--label overlay.allow-to=none") else {
+        return;
+    };
+    let outside = scene.0.address(B);
+    assert_eq!(scene.gateway_of("proxy"), "docker");
+    scene.sh(A, &scene.to_outside(TASK, REFUSED));
+
+    // From the first instruction on.
+    for (list, status) in [("none", REFUSED), (outside, 0), ("none", REFUSED)] {
+        let run = format!("docker run --rm --network ours --label overlay.allow-to={list} box:1");
+        scene.sh(A, &scene.to_outside(&run, status));
+    }
+
+    // Rules go and come, beside a client of the port that Docker publishes.
+    scene.set_label("rm overlay.allow-to");
+    scene.await_success(A, &scene.to_outside(TASK, 0));
+    let load = scene.port(A, 8080).load(2, crate::INTERVAL);
+    let connection = scene.open_connection();
+    scene.set_label("add overlay.allow-to=none --label-add overlay.allow-from=none");
+    scene.await_success(A, &scene.to_outside(TASK, REFUSED));
+    assert_answers(connection);
+    scene.sh(A, "curl --max-time 3 '[::1]:8080'");
+
+    scene.sh(A, "systemctl stop overlay-docker.socket overlay-agent");
+    scene.sh(A, &scene.to_outside(TASK, REFUSED));
+    scene.sh(A, "systemctl start overlay-docker.socket overlay-agent");
+    scene.sh(A, &scene.to_outside(TASK, REFUSED));
+    load.stop().expect("requests").assert_answered();
+
+    an_audit_sees_the_outside(&scene);
+    the_hosts_own_dnat_opens_no_unpublished_port(&scene);
+    a_container_keeps_its_policy_while_its_networks_change(&scene);
+}
+
+fn an_audit_sees_the_outside(scene: &Scene) {
+    scene.await_success(A, "overlay network update --opt policy=audit ours");
+    scene.await_success(A, &scene.to_outside(TASK, 0));
+    let suggested = scene.sh(
+        A,
+        "overlay flows --suggest; overlay network update --opt policy=enforce ours",
+    );
+    assert!(
+        suggested.contains(&format!("{}:80", scene.0.address(B))),
+        "{suggested}"
+    );
+    assert!(!suggested.contains(CLIENT), "{suggested}");
+    scene.await_success(A, &scene.to_outside(TASK, REFUSED));
+}
+
+fn the_hosts_own_dnat_opens_no_unpublished_port(scene: &Scene) {
+    for (port, label) in [
+        (5000, "overlay.allow-to=none"),
+        (5001, "overlay.allow-from=none"),
+    ] {
+        scene.sh(A, &format!(
+            "{RUN} --name c{port} --label {label} --publish 81 box:1
+            address=$(overlay endpoint inspect c{port} | grep -om1 '172[.]18[.][0-9.]*')
+            iptables --table nat --append PREROUTING --protocol tcp --dport {port} --jump DNAT --to $address:80
+            iptables --insert DOCKER-USER --destination $address --jump ACCEPT"
+        ));
+        scene.await_success(
+            A,
+            &format!("docker exec c{port} curl --max-time 3 localhost"),
+        );
+    }
+    scene.port(A, 5000).await_answer(AGREED).expect("an answer");
+    assert!(
+        !scene
+            .port(A, 5001)
+            .request()
+            .expect("a request")
+            .is_answered()
+    );
+}
+
+fn a_container_keeps_its_policy_while_its_networks_change(scene: &Scene) {
+    scene.sh(
+        A,
+        &format!(
+            "docker network create --driver overlay-ebpf:latest --attachable another
+        {RUN} --name moving --label overlay.allow-to=none box:1"
+        ),
+    );
+    for (change, gateway) in [
+        ("connect another", "docker"),
+        ("disconnect another", "docker"),
+        (
+            "connect bridge moving; docker network disconnect bridge",
+            "docker",
+        ),
+        (
+            "disconnect ours moving; docker network connect another",
+            "overlay-running",
+        ),
+    ] {
+        scene.sh(A, &format!("docker network {change} moving"));
+        assert_eq!(scene.gateway_of("moving"), gateway, "{change}");
+        scene.sh(A, &scene.to_outside("docker exec moving", REFUSED));
+    }
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn the_bridges_host_binding_holds_with_both_gateways() {
+    let scene = Scene::installed(&NAMES[..=A]);
+    let own = scene.0.address(A);
+    scene.sh(A, &format!(
+        "docker network create --opt com.docker.network.bridge.name=docker_gwbridge --subnet 172.18.0.0/16 \
+            --opt com.docker.network.bridge.host_binding_ipv4=127.0.0.1 docker_gwbridge
+        docker swarm init --advertise-addr {own}; docker network create --driver overlay-ebpf:latest ours"
+    ));
+    scene.await_success(A, "overlay network inspect ours");
+    for (port, gateway) in [(8080, "docker"), (8081, "overlay")] {
+        scene.sh(A, &format!(
+            "echo 'outside: {{gateway: {gateway}}}' >/etc/overlay/agent.yaml; systemctl restart overlay-agent
+            {SERVICE} --name {gateway} --network ours --publish mode=host,published={port},target=80 box:1"
+        ));
+        scene.await_success(A, &format!("curl --max-time 2 127.0.0.1:{port}"));
+        assert!(
+            !scene
+                .port(A, port)
+                .request()
+                .expect("a request")
+                .is_answered(),
+            "{gateway}"
+        );
+    }
+}
