@@ -26,8 +26,8 @@ use overlay_docker::{
     plugin::{Driver, DriverError},
 };
 use overlay_model::{
-    ClusterNetwork, Joining, MacAddress, Occasion, Place, PortRequest, SHORT_ID, Vni,
-    policy::EndpointPolicy,
+    ClusterNetwork, HostGateway, Joining, MacAddress, Occasion, Place, PortRequest, Protocol,
+    SHORT_ID, Vni, policy::EndpointPolicy,
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -354,13 +354,13 @@ impl DockerDriver {
         } else {
             Occasion::Start
         };
-        let joining = Joining {
-            service_targets: starting
-                .as_ref()
-                .map(Starting::service_targets)
-                .unwrap_or_default(),
-            ..joining(occasion, &call.ports())
-        };
+        let mut joining = joining(occasion, &call.ports());
+        let may_be_dockers = plane.shared.summary().host_gateway != Some(HostGateway::Overlay);
+        if let Some(starting) = starting.as_ref().filter(|_| may_be_dockers)
+            && joining.ports.iter().any(|it| it.protocol == Protocol::Udp)
+        {
+            joining.service_targets = starting.service_targets(self).await;
+        }
         self.attach(&call.id, &record, namespace.clone(), policy, joining)
             .await?;
         let endpoint = plane.shared.directory().get(&call.id).cloned();

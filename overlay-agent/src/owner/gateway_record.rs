@@ -8,10 +8,10 @@ use overlay_model::HostGateway;
 /// A new host, which chooses when its first container starts.
 const UNDECIDED: &str = "undecided";
 
-pub(super) struct GatewayRecord(PathBuf);
+pub(crate) struct GatewayRecord(PathBuf);
 
 impl GatewayRecord {
-    pub(super) fn of(data_dir: &Path) -> Self {
+    pub(crate) fn of(data_dir: &Path) -> Self {
         Self(data_dir.join("gateway"))
     }
 
@@ -32,7 +32,7 @@ impl GatewayRecord {
         overlay_files::replace(&self.0, &self.0.with_extension("new"), text.as_bytes())
     }
 
-    pub(super) fn remove(&self) -> Result<(), FileError> {
+    pub(crate) fn remove(&self) -> Result<(), FileError> {
         overlay_files::remove(&self.0)
     }
 }

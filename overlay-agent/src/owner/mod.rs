@@ -50,6 +50,7 @@ pub(crate) use self::{
     amend::{Amendment, published_addresses},
     connection::find,
     error::DataPlaneError,
+    gateway_record::GatewayRecord,
     interface::open_namespace,
     repair::Suspects,
     start::{Listeners, datapath_config, start},

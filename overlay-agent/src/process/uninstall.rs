@@ -107,6 +107,7 @@ pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Unin
     gone.extend(owner::remove_records(data_dir, run_dir)?);
     if extent != Extent::Kernel {
         legacy::Record::of(data_dir).remove()?;
+        owner::GatewayRecord::of(data_dir).remove()?;
     }
 
     for flag in boot::FLAGS {
