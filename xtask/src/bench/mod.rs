@@ -15,6 +15,7 @@ mod progress;
 mod report;
 mod service;
 mod slices;
+mod starts;
 mod statistics;
 mod subject;
 mod suite;
@@ -56,6 +57,8 @@ enum Part {
     Nodes(nodes::Options),
     /// Benchmark one host of Docker Swarm with 1200 tasks, and Docker's driver with fewer
     Tasks(tasks::Options),
+    /// Compare how long a container takes to start on our driver and on Docker's
+    Starts(starts::Options),
     /// Benchmark virtual IPs and names with thousands of services
     Service(service::Options),
     /// Compare what a packet costs an entry node with XDP and with TC, in a virtual machine
@@ -71,6 +74,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         Some(Part::Density(options)) => density::run(options),
         Some(Part::Nodes(options)) => nodes::run(options),
         Some(Part::Tasks(options)) => tasks::run(options),
+        Some(Part::Starts(options)) => starts::run(options),
         Some(Part::Service(options)) => service::run(options),
         Some(Part::Xdp(options)) => xdp::run(options),
         Some(Part::Load(options)) => overlay_load::run(options),

@@ -32,8 +32,8 @@ use crate::{
     package, workspace,
 };
 
-const OURS: &str = "overlay-ebpf:latest";
-const DOCKERS: &str = "overlay";
+pub(super) const OURS: &str = "overlay-ebpf:latest";
+pub(super) const DOCKERS: &str = "overlay";
 
 const REPLICAS: u32 = 12;
 
@@ -101,6 +101,29 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     })
 }
 
+/// A swarm of one host, which only has the package if `driver` is ours.
+pub(super) fn boot_host(driver: &str, package: &Path, tooling: &ToolOptions) -> Result<Booted> {
+    let maker = RootfsBuilder(tooling.install());
+    let tree = maker.hosts_with_docker(DEFAULT_RELEASE)?;
+    let mut files = docker::files(maker.image()?, None);
+    files.push((package.to_owned(), "overlay.deb"));
+    let session = Session::open("tasks")?;
+    let hosts = Booted::boot(
+        session,
+        Wiring::default().at_full_speed(),
+        &tree,
+        &["a"],
+        &files,
+    )?;
+    hosts.start_docker(ImageStore::Classic, SERVER)?;
+    if driver == OURS {
+        hosts.sh(0, docker::INSTALL_PACKAGE)?;
+    }
+    hosts.form_docker_swarm()?;
+    println!("{}", hosts.describe_docker()?);
+    Ok(hosts)
+}
+
 struct DenseHost {
     hosts: Booted,
     driver: &'static str,
@@ -110,24 +133,7 @@ struct DenseHost {
 
 impl DenseHost {
     fn boot(driver: &'static str, package: &Path, tooling: &ToolOptions) -> Result<Self> {
-        let maker = RootfsBuilder(tooling.install());
-        let tree = maker.hosts_with_docker(DEFAULT_RELEASE)?;
-        let mut files = docker::files(maker.image()?, None);
-        files.push((package.to_owned(), "overlay.deb"));
-        let session = Session::open("tasks")?;
-        let hosts = Booted::boot(
-            session,
-            Wiring::default().at_full_speed(),
-            &tree,
-            &["a"],
-            &files,
-        )?;
-        hosts.start_docker(ImageStore::Classic, SERVER)?;
-        if driver == OURS {
-            hosts.sh(0, docker::INSTALL_PACKAGE)?;
-        }
-        hosts.form_docker_swarm()?;
-        println!("{}", hosts.describe_docker()?);
+        let hosts = boot_host(driver, package, tooling)?;
         let address = format!("address add {CLIENT}/24 dev switch");
         hosts.switch()?.ip(&[address])?;
         hosts.sh(
@@ -172,6 +178,14 @@ impl DenseHost {
             add(&format!("{unit}_idle_cpu"), "%", share);
             add(&format!("{unit}_rss"), "MB", process.resident_megabytes()?);
             add(&format!("{unit}_files"), "", process.descriptors()?.into());
+        }
+
+        if driver == OURS {
+            let beside = format!(
+                "docker network inspect beside >/dev/null || docker network create --driver {DOCKERS} --attachable beside
+                docker run --rm --network beside {IMAGE} ip route show default | grep --quiet via"
+            );
+            add("run_on_dockers_driver", "s", self.seconds(&beside)?);
         }
 
         let update = "docker service update --quiet --no-resolve-image --force s0";
