@@ -38,3 +38,6 @@ pub const INTERFACE_POLICY: u16 = 4;
 
 /// [`Interface::flags`]: only its policy needs its packets at the host end, so allowed flows may skip that.
 pub const INTERFACE_SHORTCUT: u16 = 8;
+
+/// [`Interface::flags`]: its container has Docker's gateway, so it must not get past the host's rules for that through ours.
+pub const INTERFACE_DOCKER_GATEWAY: u16 = 16;

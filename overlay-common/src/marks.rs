@@ -27,8 +27,8 @@ pub mod forwarded {
     pub const CLIENT: u32 = 0x6f77_0010;
     /// It is the first of its connection.
     pub const FIRST: u32 = 1;
-    /// The routing mesh leads to the same port of the task.
-    pub const BESIDE_MESH: u32 = 2;
+    /// The connection needs entries: the routing mesh leads to the same port of the task, or the task has Docker's gateway.
+    pub const TRACKED: u32 = 2;
 }
 
 /// The mark (`SO_MARK`) of the sockets with which the agent reserves published ports: they may have ports of published

@@ -94,8 +94,9 @@ reasons! {
     TableFull = 45, "table-full",
         "a new connection was refused because the table of connections is nearly full; `overlay status` shows who uses \
          it, and datapath.limits.flows sets its size";
-    /// The network is internal, and the destination is outside of it.
-    Internal = 50, "internal", "the network was created with --internal: it has no outside access and cannot be reached from the host";
+    /// The network is internal or the container has Docker's gateway, and the destination is outside of the network.
+    Internal = 50, "internal", "the network was created with --internal: it has no outside access and cannot be reached from the host; \
+         or the container has Docker's gateway, and has sent to the agent's";
     /// The endpoint has no transit address of the packet's family.
     NoTransitAddress = 51, "no-transit-address", "the container has no transit address: it has no address of this family, or outside.transit_pools is \
          exhausted";

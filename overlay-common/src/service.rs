@@ -115,8 +115,8 @@ shared! {
         /// Key into `PEER`, or 0 for this node.
         pub peer: u32,
         pub service: u32,
-        /// Zero.
-        pub _reserved: u32,
+        /// If the service has published ports: a backend on the same node in the service's next network, or 0.
+        pub next: u32,
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::{
     collections::BTreeSet,
+    io::{Read as _, Write as _},
     net::{IpAddr, SocketAddr, TcpListener},
+    time::Duration,
 };
 
 use overlay_tests::{
@@ -14,6 +16,12 @@ use overlay_tests::{
 
 const OUTSIDE: usize = 2;
 
+const BLUE_GATEWAY: [u8; 4] = [10, 7, 0, 1];
+const RED_GATEWAY: [u8; 4] = [10, 8, 0, 1];
+
+/// How long a packet that must not arrive is awaited.
+const SILENCE: Duration = Duration::from_secs(2);
+
 struct Scene {
     tasks: Vec<(Container, TcpListener)>,
     swarm: Swarm,
@@ -23,8 +31,15 @@ impl Scene {
     /// Two nodes, and a service with a task at each of `places`.
     fn new(options: &str, places: &[usize]) -> Self {
         let swarm = Swarm::with(Wiring::default(), &["a", "b", "x"], OUTSIDE, "").expect("a swarm");
+        Self::on(swarm, options, places)
+    }
+
+    fn on(swarm: Swarm, options: &str, places: &[usize]) -> Self {
         let subnets = ["--ipv6", "--subnet=10.7.0.0/24", "--subnet=fd00:7::/64"];
         swarm.network("blue", &subnets).expect("a network");
+        swarm
+            .network("red", &["--subnet=10.8.0.0/24"])
+            .expect("a network");
         let mut scene = Self {
             tasks: Vec::new(),
             swarm,
@@ -49,6 +64,20 @@ impl Scene {
         self.swarm[0]
             .overlay(&line.split(' ').collect::<Vec<_>>())
             .expect(line);
+    }
+
+    fn guest(&self, place: usize, network: &str, name: &str) -> Container {
+        self.swarm
+            .guest(place, network, name)
+            .expect("a container")
+            .0
+    }
+
+    fn nft(&self, place: usize, script: &str) {
+        self.swarm[place]
+            .namespace()
+            .exec("nft", &[script])
+            .expect(script);
     }
 
     /// The task's number and the connection; `None` if it is refused.
@@ -78,12 +107,8 @@ impl Scene {
 #[test]
 fn hosts_share_their_connections_among_all_tasks_in_the_tunnel() {
     let scene = Scene::new("--publish 8080:80 --opt dsr", &[0, 1]);
-    scene
-        .swarm
-        .network("red", &["--subnet=10.8.0.0/24"])
-        .expect("a network");
-    let (other, _) = scene.swarm.guest(0, "red", "other").expect("a container");
-    scene.await_all_tasks(other.namespace(), ([10, 8, 0, 1], 8080).into());
+    let other = scene.guest(0, "red", "other");
+    scene.await_all_tasks(other.namespace(), (RED_GATEWAY, 8080).into());
     let hosts = [0, 1].map(|place| scene.swarm[place].namespace());
     let ban = "table inet own { chain ban { type filter hook forward priority -1; drop; }; }";
     for host in hosts {
@@ -167,4 +192,145 @@ fn a_translated_connection_outlives_rules_and_ends_with_its_permission() {
         open.exchange().is_err()
     });
     scene.await_all_tasks(scene.swarm[0].namespace(), to);
+}
+
+#[test]
+fn containers_stay_in_the_tunnel_at_their_nodes_port() {
+    let swarm = Swarm::with(Wiring::default(), &["a", "b", "c"], 3, "").expect("a swarm");
+    let scene = Scene::on(swarm, "--publish 8080:80", &[2]);
+    // As on `docker0`, all hosts have one address in common. Their first containers have the same transit address, too.
+    let shared = SocketAddr::from(([172, 17, 0, 1], 8080));
+    let clients = [0, 1].map(|place| scene.guest(place, "red", &format!("client{place}")));
+    for place in 0..3 {
+        let host = scene.swarm[place].namespace();
+        host.ip(&["address add 172.17.0.1/32 dev lo"])
+            .expect("an address");
+        scene.nft(place, "table inet own { chain ban { type filter hook forward priority -1; iifname != ovgw oifname ovgw drop; }; }");
+    }
+
+    for to in [shared, (RED_GATEWAY, 8080).into()] {
+        let mut open = Vec::new();
+        for client in &clients {
+            scene.await_all_tasks(client.namespace(), to);
+            let connect = |port| {
+                scene
+                    .connect(client.namespace(), port, to)
+                    .expect("a task")
+                    .1
+            };
+            let first = if to == shared { 20_000 } else { 21_000 };
+            open.extend((first..first + 5).map(connect));
+        }
+        for connection in open {
+            connection.exchange().expect("an exchange");
+        }
+    }
+}
+
+#[test]
+fn from_checks_the_address_of_a_containers_node_at_its_gateway() {
+    let scene = Scene::new("--publish 8080:80", &[0]);
+    let (client, to) = (scene.guest(0, "red", "client"), (RED_GATEWAY, 8080).into());
+    scene.await_all_tasks(client.namespace(), to);
+    let (_, open) = scene.connect(client.namespace(), 0, to).expect("a task");
+
+    scene.overlay("service update --publish-add 8080:80,from=10.0.0.0/8 web");
+
+    eventually(AGREED, "the connection is open", || {
+        open.exchange().is_err()
+    });
+    assert!(client.namespace().connect(to, SILENCE).is_err());
+    scene.await_all_tasks(scene.swarm[0].namespace(), published(&scene.swarm[0], 8080));
+    let node = scene.swarm[0].machine().address();
+    scene.overlay(&format!(
+        "service update --publish-add 8080:80,from={node} web"
+    ));
+    scene.await_all_tasks(client.namespace(), to);
+}
+
+#[test]
+fn allow_from_holds_at_the_nodes_port_on_every_network_of_the_task() {
+    let options = "--network red --allow-from api --publish 8080:80,from=192.0.2.0/24";
+    for place in [0, 1] {
+        let scene = Scene::new(options, &[place]);
+        let second = scene.tasks[0]
+            .0
+            .attach(&scene.swarm[place], "red", &["--service=web"]);
+        second.expect("a second network");
+        let node = published(&scene.swarm[0], 8080);
+        let api = scene.guest(0, "red", "api");
+        scene.await_all_tasks(api.namespace(), node);
+        eventually(AGREED, "the task does not see the container", || {
+            let connection = scene.connect(api.namespace(), 0, node);
+            connection.is_some_and(|(_, it)| it.source.ip().to_string().starts_with("10.8.0."))
+        });
+
+        for (network, gateway) in [("blue", BLUE_GATEWAY), ("red", RED_GATEWAY)] {
+            let name = format!("on-{network}");
+            let client = scene.guest(0, network, &name);
+            for to in [node, (gateway, 8080).into()] {
+                assert!(
+                    client.namespace().connect(to, SILENCE).is_err(),
+                    "{name} to {to}"
+                );
+                let explained = scene.swarm[0].overlay(&["explain", &name, &to.to_string()]);
+                assert!(explained.is_err(), "{explained:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_task_that_sends_first_does_not_restore_a_forbidden_connection() {
+    let port = "published=80,target=80,mode=host";
+    let scene = Scene::new(&format!("--publish {port}"), &[0]);
+    let (client, to) = (
+        scene.swarm[OUTSIDE].namespace(),
+        published(&scene.swarm[0], 80),
+    );
+    scene.await_all_tasks(client, to);
+    let mut stream = client.connect(to, SILENCE).expect("a connection");
+    let mut accepted = None;
+    eventually(TIMEOUT, "the task has no connection", || {
+        accepted = scene.tasks[0].1.accept().ok();
+        accepted.is_some()
+    });
+    let (mut server, _) = accepted.expect("a connection");
+
+    scene.overlay(&format!(
+        "service update --publish-add {port},from=203.0.113.0/24 web"
+    ));
+
+    eventually(AGREED, "the client still hears the task", || {
+        server.write_all(b".").is_err() || stream.read_exact(&mut [0]).is_err()
+    });
+    drop(server.write_all(b"."));
+    assert!(stream.read_exact(&mut [0]).is_err());
+}
+
+#[test]
+fn the_hosts_own_dnat_skips_no_policy() {
+    let scene = Scene::new("--publish published=8080,target=80,mode=host", &[0]);
+    let client = scene.swarm[OUTSIDE].namespace();
+    let [port, own] = [8080, 5000].map(|port| published(&scene.swarm[0], port));
+    scene.await_all_tasks(client, port);
+    let listing = scene.swarm[0]
+        .namespace()
+        .exec("nft", &["list chain ip overlay to_task"]);
+    let listing = listing.expect("the chain");
+    let transit = listing
+        .split_once("map { ")
+        .and_then(|(_, rest)| rest.split(' ').next());
+    scene.nft(0, &format!(
+        "table ip own {{ chain c {{ type nat hook prerouting priority dstnat; tcp dport 5000 dnat to {}:80; }}; }}",
+        transit.expect("a transit address")
+    ));
+    scene.await_all_tasks(client, own);
+
+    scene.overlay("service update --allow-from none web");
+
+    eventually(AGREED, "the translation passes the policy", || {
+        client.connect(own, SILENCE).is_err()
+    });
+    assert!(client.connect(port, TIMEOUT).is_ok());
 }

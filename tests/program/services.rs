@@ -125,7 +125,7 @@ impl Fixture {
             vni: VNI,
             peer,
             service: 1,
-            _reserved: 0,
+            next: 0,
         };
         backends.insert(number, backend, 0).expect("insert");
     }

@@ -565,7 +565,7 @@ impl Driver for DockerDriver {
                 .amend(call.id.clone(), Amendment::BridgePort)
                 .await
         {
-            warn!(%error, "could not watch a container's interface on Docker's gateway; will retry when it runs");
+            warn!(%error, "could not attach the eBPF programs to a container's interface on Docker's gateway; will retry when the container runs");
         }
         let Some((namespace, networks)) = self.closing.lock().get(&call.id).cloned() else {
             return;

@@ -8,6 +8,7 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, future::join};
+use overlay_config::Settings;
 use overlay_docker::engine::{Engine, EngineError, EngineEvent};
 use overlay_model::chain;
 use tokio::{
@@ -21,7 +22,7 @@ use super::{
     driver::{DockerDriver, Scope},
     host, refused, swarm,
 };
-use crate::plumbing::boot::AWAITS_DOCKER;
+use crate::plumbing::boot::{AWAITS_DOCKER, DOCKER_PROXY};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -36,6 +37,7 @@ pub(super) async fn run(driver: Arc<DockerDriver>) {
                 if let Err(error) = AWAITS_DOCKER.clear(&driver.agent.settings.run_dir) {
                     warn!(error = chain(&error), "could not open the published ports");
                 }
+                note_proxy(&driver.agent.settings).await;
                 was_connected = true;
                 driver.is_connected.store(true, Ordering::Relaxed);
                 let ended = Box::pin(run_connected(&driver, &engine)).await;
@@ -53,6 +55,30 @@ pub(super) async fn run(driver: Arc<DockerDriver>) {
         was_connected = false;
         sleep(RETRY_INTERVAL).await;
     }
+}
+
+async fn note_proxy(settings: &Settings) {
+    // The next call fails, too, and the agent reconnects.
+    let Ok(release) = Engine::release(&settings.docker.engine).await else {
+        return;
+    };
+    let noted = if has_mesh_proxy(&release) {
+        DOCKER_PROXY.set(&settings.run_dir, "")
+    } else {
+        DOCKER_PROXY.clear(&settings.run_dir)
+    };
+    if let Err(error) = noted {
+        warn!(
+            error = chain(&error),
+            "could not save whether Docker serves the IPv6 clients of the routing mesh"
+        );
+    }
+}
+
+/// Before 29.8 (moby#53118), dockerd accepts the IPv6 clients of its routing mesh, and never answers them.
+fn has_mesh_proxy(release: &str) -> bool {
+    let mut numbers = release.split('.').map(|it| it.parse::<u32>().ok());
+    (numbers.next().flatten(), numbers.next().flatten()) >= (Some(29), Some(8))
 }
 
 /// Runs until the connection fails.
@@ -88,5 +114,20 @@ async fn run_connected(driver: &Arc<DockerDriver>, engine: &Engine) -> EngineErr
         error = reading => error,
         (never, ()) = join(comparing, refused::restart(driver, engine)) => match never {},
         never = Containers::new(driver, engine).run(events) => match never {},
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_mesh_proxy;
+
+    #[test]
+    fn the_mesh_has_a_proxy_from_docker_29_8_on() {
+        for release in ["29.8.0", "29.10.1+dfsg1", "30.0.0-rc.1"] {
+            assert!(has_mesh_proxy(release), "{release}");
+        }
+        for release in ["29.7.2", "28.9.0", "dev", ""] {
+            assert!(!has_mesh_proxy(release), "{release}");
+        }
     }
 }

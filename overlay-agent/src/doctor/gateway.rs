@@ -47,7 +47,9 @@ fn relying_rules(shared: &Shared) -> Option<Check> {
     if rules.is_empty() {
         None
     } else if shared.settings.outside.gateway.is_some() {
-        Some(ok(NAME, format!("{detail} (outside.gateway)")))
+        let remedy =
+            format!("repeat them for {BRIDGE}, unless they are only meant for the routing mesh");
+        Some(warn(NAME, detail, remedy))
     } else {
         let remedy = format!(
             "repeat them for {BRIDGE}; or set `outside.gateway: overlay`, then {} and the containers. If they are only meant for \

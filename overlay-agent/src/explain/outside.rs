@@ -63,6 +63,13 @@ pub(super) fn walk(
         steps.pass("names", "delivered to this node's DNS server");
         return Ok(true);
     }
+    if interface.has_docker_gateway && query.port.is_some() {
+        let detail = format!(
+            "the container uses Docker's gateway, so {destination} only answers ping (internal); use the host's address on {}",
+            docker_gateway::NAME
+        );
+        return Ok(steps.stop("way out", detail));
+    }
     let found = inspector.get(&Key::Network(query.network.vni))?;
     if let Some(Row::Network(_, entry)) = found
         && entry.is_internal
@@ -160,12 +167,15 @@ fn through_host(
     steps: &mut Steps,
 ) -> Result<bool, OperationError> {
     let pools = shared.transit_pools().unwrap_or_default();
-    let (destination, client) = match query.destination.address {
-        gateway if query.network.gateways.contains(&gateway) => (
-            host_address(pools, gateway.is_ipv4()),
-            shared.desired().this,
-        ),
-        other => (other, other),
+    let mut clients = vec![shared.desired().this];
+    let destination = match query.destination.address {
+        gateway if query.network.gateways.contains(&gateway) => {
+            host_address(pools, gateway.is_ipv4())
+        }
+        other => {
+            clients.push(other);
+            other
+        }
     };
     let route = match HostRoute::find(destination, None) {
         Ok(route) => route,
@@ -183,8 +193,8 @@ fn through_host(
     if route.is_local
         && let Some(found) = published::find(inspector, port)?
     {
-        // For `from`, a container has the address of its node.
-        return published::serve(shared, inspector, client, port, found, steps);
+        // For `from`, a container has the addresses of its node.
+        return published::serve(shared, inspector, &clients, port, found, steps);
     }
     if route.is_local && published::is_dockers(shared, port, steps) {
         return Ok(true);

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use overlay_api::ApiError;
 use overlay_datapath::control::policy::{Counterpart, Source, SourcedList, Subject};
 use overlay_model::{
-    Network, Place, PublishMode,
+    Network, Place,
     policy::{Direction, Names, ServicePolicy, short_name},
     rule::{Peer, Ports, Rule},
 };
@@ -63,12 +63,12 @@ pub(super) async fn walk(agent: &Agent, query: Query, steps: &mut Steps) -> Resu
     Ok(judge(Direction::To, &sender, &receiver) && judge(Direction::From, &receiver, &sender))
 }
 
-/// Where the sender's socket is led if it asks for a published port of this node: to a task in its network, or else to
-/// the node of a task.
+/// The task in the sender's network to which its socket is led if it asks for a published port of this node.
 async fn redirected(agent: &Agent, shared: &Shared, query: &Query) -> Option<(IpAddr, Port)> {
     let (port, address, vni) = (query.port?, query.destination.address, query.network.vni);
     query.source.endpoint.as_ref()?.cookie?;
-    if !shared.balances_sockets() || !host::is_own(address) {
+    let is_node = host::is_own(address) || query.network.gateways.contains(&address);
+    if !shared.balances_sockets() || !is_node {
         return None;
     }
     let target = |published: &overlay_model::PublishedPort| {
@@ -98,28 +98,15 @@ async fn redirected(agent: &Agent, shared: &Shared, query: &Query) -> Option<(Ip
     }
     let access = agent.access().ok()?;
     let view = access.view.borrow().clone();
-    let (service, published, target) = view.services.values().find_map(|service| {
-        let mut ports = service.ports.iter();
-        ports.find_map(|it| Some((service.id, it, target(it)?)))
+    let (service, target) = (view.services.values())
+        .find_map(|service| Some((service.id, service.ports.iter().find_map(target)?)))?;
+    let tasks = known_claims(&access, shared).await;
+    let (_, task) = tasks.iter().find(|(_, it)| {
+        it.vni == vni
+            && is_alike(&it.address)
+            && it.task.is_some_and(|task| task.service == service)
     })?;
-    let mut tasks = known_claims(&access, shared).await;
-    tasks.retain(|(_, it)| {
-        is_alike(&it.address) && it.task.is_some_and(|task| task.service == service)
-    });
-    if let Some((_, task)) = tasks.iter().find(|(_, it)| it.vni == vni) {
-        return Some((task.address, target));
-    }
-    if published.mode == PublishMode::Host || published.address.is_some() {
-        return None;
-    }
-    let (node, _) = tasks.iter().find(|(_, it)| {
-        let place = Place {
-            vni: it.vni,
-            address: it.address,
-        };
-        shared.directory().at(place).is_none()
-    })?;
-    Some((view.members.get(node)?.data_path, port))
+    Some((task.address, target))
 }
 
 async fn end(

@@ -102,7 +102,7 @@ fn walk(
         steps.stop("port", detail);
         return Ok(None);
     };
-    if !serve(shared, inspector, client, port, published, steps)? {
+    if !serve(shared, inspector, &[client], port, published, steps)? {
         return Ok(None);
     }
     let (_, entry) = published;
@@ -167,11 +167,11 @@ pub(super) fn find(
     Ok(published.into_iter().min_by_key(|(key, _)| key.is_range()))
 }
 
-/// Whether a task accepts a client's packet for a published port.
+/// Whether a task accepts the packet of a client with one of these addresses for a published port.
 pub(super) fn serve(
     shared: &Shared,
     inspector: &KernelInspector,
-    client: IpAddr,
+    client: &[IpAddr],
     port: PortKey,
     (key, entry): (PortKey, PortEntry),
     steps: &mut Steps,
@@ -205,7 +205,7 @@ pub(super) fn serve(
 
 fn is_allowed(
     inspector: &KernelInspector,
-    client: IpAddr,
+    client: &[IpAddr],
     key: PortKey,
     steps: &mut Steps,
 ) -> Result<bool, OperationError> {
@@ -224,12 +224,14 @@ fn is_allowed(
     } else {
         all.join(", ")
     };
-    if !allowed.iter().any(|clients| clients.contains(&client)) {
+    let is_listed = |address: &&IpAddr| allowed.iter().any(|clients| clients.contains(*address));
+    let Some(client) = client.iter().rfind(is_listed) else {
+        let client = client.last().map(ToString::to_string).unwrap_or_default();
         let detail = format!(
             "{client} is not allowed (client-not-allowed); the port is restricted to {all}"
         );
         return Ok(steps.stop("client", detail));
-    }
+    };
     steps.pass(
         "client",
         format!("{client} is allowed; the port is restricted to {all}"),

@@ -68,7 +68,7 @@ impl Owner {
         match taken {
             Some(Ok(_)) => {}
             Some(Err(error)) => {
-                warn!(%error, endpoint = leaving.name, "could not save an endpoint of its container");
+                warn!(%error, endpoint = leaving.name, "could not pass the container's interface on Docker's gateway to its next endpoint");
             }
             None => close_abandoned(leaving, &self.shared.desired()),
         }

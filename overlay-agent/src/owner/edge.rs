@@ -4,12 +4,15 @@ use std::{fs, time::Duration};
 
 use overlay_datapath::bpf::{Flows, HostConnection, Pins};
 use overlay_kernel::netlink::{Connection, Conntrack, Translation};
-use overlay_model::{DirectPath, PortPath, Protocol, TransitPools, chain};
+use overlay_model::{DirectPath, HostGateway, PortPath, Protocol, TransitPools, chain};
 use tracing::warn;
 
 use super::{DataPlaneError, Owner};
 use crate::{
-    plumbing::{boot::AWAITS_DOCKER, front},
+    plumbing::{
+        boot::{AWAITS_DOCKER, DOCKER_PROXY},
+        front,
+    },
     problems::Kind,
 };
 
@@ -23,8 +26,12 @@ impl Owner {
         {
             self.reconciler.set_ports_closed(false);
         }
-        let ports = self.reconciler.follow_ports().map_err(DataPlaneError::from);
-        match ports
+        // With our gateway, an upgrade would open the ports to clients that the host's rules for IPv4 do not cover.
+        let has_proxy = self.shared.summary().host_gateway != Some(HostGateway::Overlay)
+            && DOCKER_PROXY.is_set(&self.shared.settings.run_dir);
+        let proxy = self.reconciler.set_docker_proxy(has_proxy);
+        let ports = proxy.and(self.reconciler.follow_ports());
+        match (ports.map_err(DataPlaneError::from))
             .and(self.follow_path())
             .and(self.remove_stale_connections())
         {

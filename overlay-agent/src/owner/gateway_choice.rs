@@ -13,7 +13,7 @@ use tracing::info;
 
 use super::{Allocation, Owner, gateway_record::GatewayRecord};
 use crate::{
-    plumbing::{docker_gateway, reliance},
+    plumbing::{docker_gateway, docker_ranges, reliance},
     shared::Directory,
 };
 
@@ -65,8 +65,16 @@ fn choose(facts: Facts) -> GatewayChoice {
         Facts {
             present: Some(_), ..
         }
+        // Docker joins a starting container's networks in random order. If it has added a port of the bridge for an earlier one,
+        // it takes that back for our gateway, so the port decides nothing yet.
         | Facts {
             has_default_route: true,
+            has_bridge_port: false,
+            ..
+        }
+        | Facts {
+            has_default_route: true,
+            occasion: Occasion::Connect,
             ..
         } => GatewayChoice::Docker,
         Facts {
@@ -200,8 +208,8 @@ impl Owner {
                 waiting.insert(endpoint.netns.as_os_str());
             }
         }
-        let used =
-            docker_gateway::count_ports().max(served.len()) + waiting.difference(&served).count();
+        let ports = docker_ranges::ports(docker_gateway::NAME).count();
+        let used = ports.max(served.len()) + waiting.difference(&served).count();
         used < port_limit(docker_gateway::subnet(), self.reconciler.transit_pools())
     }
 
@@ -334,6 +342,24 @@ mod tests {
             ),
         ] {
             assert_eq!(choose(facts), expected, "{facts:?}");
+        }
+    }
+
+    #[test]
+    fn the_order_of_a_starting_containers_networks_does_not_matter() {
+        for (shares_udp_port, has_room) in [(true, true), (false, false), (false, true)] {
+            let first = Facts {
+                has_room,
+                shares_udp_port,
+                ..USUAL
+            };
+            let second = Facts {
+                has_bridge_port: true,
+                has_default_route: true,
+                ..first
+            };
+
+            assert_eq!(choose(first), choose(second), "{first:?}");
         }
     }
 

@@ -114,6 +114,25 @@ impl Store {
         self.load_with(|interface| if_nametoindex(interface).is_ok())
     }
 
+    /// The endpoints whose files can be read. Changes nothing, because an agent may be starting.
+    pub(crate) fn peek(data_dir: &Path) -> Result<Vec<Attachment>, StoreError> {
+        let directory = data_dir.join(DIRECTORY);
+        if !directory.exists() {
+            return Ok(Vec::new());
+        }
+        let mut endpoints = Vec::new();
+        for path in (Self { directory }).files()? {
+            let text = fs::read(&path).map_err(FileError::of("read", &path))?;
+            match format::read(&text, FORMAT) {
+                Ok(endpoint) => endpoints.push(endpoint),
+                Err(error) => {
+                    warn!(error = chain(&error), file = %path.display(), "skipping an unreadable endpoint file");
+                }
+            }
+        }
+        Ok(endpoints)
+    }
+
     /// [`Store::load`], with `exists` to check for an interface on this host.
     fn load_with(&self, exists: impl Fn(&str) -> bool) -> Result<Vec<Attachment>, StoreError> {
         let mut attachments = Vec::new();
@@ -198,23 +217,9 @@ impl Store {
 
     /// Removes the directory and every file in it; returns the endpoints whose files could be read.
     pub(super) fn destroy(data_dir: &Path) -> Result<Vec<Attachment>, StoreError> {
-        let directory = data_dir.join(DIRECTORY);
-        if !directory.exists() {
-            return Ok(Vec::new());
-        }
-        let store = Self { directory };
-        let mut endpoints = Vec::new();
-        for path in store.files()? {
-            let text = fs::read(&path).map_err(FileError::of("read", &path))?;
-            match format::read(&text, FORMAT) {
-                Ok(endpoint) => endpoints.push(endpoint),
-                Err(error) => {
-                    warn!(error = chain(&error), file = %path.display(), "removing an unreadable endpoint file");
-                }
-            }
-        }
-        let directory = &store.directory;
-        fs::remove_dir_all(directory).map_err(FileError::of("remove", directory))?;
+        let (endpoints, directory) = (Self::peek(data_dir)?, data_dir.join(DIRECTORY));
+        let removed = overlay_files::if_exists(fs::remove_dir_all(&directory));
+        removed.map_err(FileError::of("remove", &directory))?;
         Ok(endpoints)
     }
 

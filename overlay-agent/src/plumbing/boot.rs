@@ -22,7 +22,10 @@ pub(crate) const RULES_CHECKED: Flag = Flag("rules-checked");
 /// Holds the reason why the last agent could not start.
 pub(crate) const START_ERROR: Flag = Flag("start-error");
 
-pub(crate) const FLAGS: [Flag; 3] = [AWAITS_DOCKER, RULES_CHECKED, START_ERROR];
+/// The Docker that answered last runs docker-proxy for the IPv6 clients of its routing mesh.
+pub(crate) const DOCKER_PROXY: Flag = Flag("docker-proxy");
+
+pub(crate) const FLAGS: [Flag; 4] = [AWAITS_DOCKER, RULES_CHECKED, START_ERROR, DOCKER_PROXY];
 
 impl Flag {
     pub(crate) fn path(self, run_dir: &Path) -> PathBuf {

@@ -1,6 +1,6 @@
 //! `docker_gwbridge`, on which Docker gives an interface to every container whose networks have no gateway.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use ipnet::IpNet;
 use overlay_kernel::netlink::{Error, Link, Namespace, Socket};
@@ -8,6 +8,7 @@ use overlay_model::{Attachment, BridgePort, is_link_local};
 
 use super::{
     docker_ranges::{BRIDGES, bridge},
+    foreign::CLOSED,
     routes,
 };
 
@@ -16,12 +17,6 @@ pub(crate) const NAME: &str = BRIDGES[0];
 /// Its IPv4 subnet; `None` until Docker has made it.
 pub(crate) fn subnet() -> Option<IpNet> {
     Some(bridge(&mut Socket::open().ok()?, NAME).ok()??.trunc())
-}
-
-/// The number of its ports. Netlink would send all their attributes and statistics.
-pub(crate) fn count_ports() -> usize {
-    let ports = Path::new("/sys/class/net").join(NAME).join("brif");
-    fs::read_dir(ports).map_or(0, Iterator::count)
 }
 
 /// The host end with this index, if it is a port of the bridge.
@@ -59,7 +54,7 @@ pub(crate) fn has_default_route(container: &Namespace) -> Result<bool, Error> {
     Ok(routes::default_interface(&mut inside, [0_u8; 4].into()).is_some())
 }
 
-/// Sets the host end of an endpoint's bridge port down or up. Unlike its own end, the container cannot undo that.
+/// Sets the host end of an endpoint's bridge port down, or up again. Unlike its own end, the container cannot undo that.
 pub(crate) fn set_closed(endpoint: &Attachment, is_closed: bool) -> Result<(), Error> {
     // After a reboot, another container may have that index.
     let (Some(known), Some(_)) = (
@@ -68,10 +63,27 @@ pub(crate) fn set_closed(endpoint: &Attachment, is_closed: bool) -> Result<(), E
     ) else {
         return Ok(());
     };
+    set_port_closed(known, is_closed)
+}
+
+/// Closes the bridge port of the container with this namespace, if it has one. Returns whether it has.
+pub(crate) fn close_port_of(namespace: &Path) -> Result<bool, Error> {
+    let found = find_port(&Namespace::open(namespace)?)?;
+    found.map_or(Ok(false), |it| set_port_closed(&it, true).map(|()| true))
+}
+
+/// A port that an administrator has set down stays so.
+fn set_port_closed(known: &BridgePort, is_closed: bool) -> Result<(), Error> {
     let mut host = Socket::open()?;
     match port(&mut host, known.ifindex)? {
-        Some(link) if is_closed && link.is_up() => host.set_down(link.ifindex),
-        Some(link) if !is_closed && !link.is_up() => host.set_up(link.ifindex),
+        Some(link) if is_closed && link.is_up() => {
+            host.set_alias(link.ifindex, CLOSED)?;
+            host.set_down(link.ifindex)
+        }
+        Some(link) if !is_closed && link.alias.as_deref() == Some(CLOSED) => {
+            host.set_up(link.ifindex)?;
+            host.set_alias(link.ifindex, "")
+        }
         Some(_) | None => Ok(()),
     }
 }

@@ -1,6 +1,6 @@
 //! The IPv4 ranges that this host has given to Docker.
 
-use std::{fs, net::IpAddr};
+use std::{fs, net::IpAddr, path::Path};
 
 use ipnet::IpNet;
 use overlay_kernel::netlink::{Error, Socket, with_host_files};
@@ -63,6 +63,13 @@ pub(crate) fn bridge(socket: &mut Socket, name: &str) -> Result<Option<IpNet>, E
     let mut addresses = socket.addresses(link.ifindex)?.into_iter();
     let first = addresses.find(|it| it.address.is_ipv4());
     Ok(first.and_then(|it| IpNet::new(it.address, it.prefix_length).ok()))
+}
+
+/// The names of a bridge's ports. Netlink would send all their attributes and statistics.
+pub(crate) fn ports(bridge: &str) -> impl Iterator<Item = String> + use<> {
+    let entries = fs::read_dir(Path::new("/sys/class/net").join(bridge).join("brif"));
+    let entries = entries.into_iter().flatten().flatten();
+    entries.map(|entry| entry.file_name().to_string_lossy().into_owned())
 }
 
 #[cfg(test)]

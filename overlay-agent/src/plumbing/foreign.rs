@@ -12,7 +12,7 @@ use overlay_model::Attachment;
 use super::routes;
 
 /// The alias of an interface that the agent has set down. The gateway of its default route follows, if it had one.
-const CLOSED: &str = "closed by overlay";
+pub(super) const CLOSED: &str = "closed by overlay";
 
 /// Sets them down, or up again as they were. Returns whether there are any.
 pub(crate) fn set_closed(

@@ -1,14 +1,16 @@
 //! Finds firewall rules that were written for our gateway, and miss the containers on Docker's.
 
-use std::collections::BTreeMap;
-
 use ipnet::IpNet;
 use overlay_model::TransitPools;
 
 use super::{
-    GATEWAY_NAME, RULES_TABLE, docker_gateway,
-    firewall::{legacy_listings, net},
-    front, nft,
+    GATEWAY_NAME, docker_gateway,
+    firewall::{
+        legacy_listings,
+        listing::{Chain, Ruleset, without_counters},
+        net,
+    },
+    front, is_own_table, nft,
 };
 
 /// The beginning of the names of the agent's chains in iptables.
@@ -16,81 +18,65 @@ const OWN_CHAINS: &str = "OVERLAY-";
 
 /// All such rules on this host. It lists the whole firewall.
 pub(crate) fn rules(pools: TransitPools) -> Vec<String> {
-    let mut chains = chains_of_nft(&nft::text(&["ruleset"]).unwrap_or_default());
+    let mut rules = find(
+        &Ruleset::read(&nft::text(&["ruleset"]).unwrap_or_default()),
+        pools,
+    );
     for table in ["raw", "mangle", "nat", "filter"] {
-        chains.extend(legacy_listings(table).flat_map(|it| chains_of_iptables(&it)));
-    }
-    chains.iter().flat_map(|it| relying(it, pools)).collect()
-}
-
-/// The rules of each chain of the administrator's. firewalld has the gateway in Docker's zone.
-fn chains_of_nft(listing: &str) -> Vec<Vec<String>> {
-    let (mut chains, mut table, mut is_foreign) = (Vec::<Vec<String>>::new(), "", false);
-    for line in listing.lines() {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        match words[..] {
-            ["table", _, name, ..] => (table, is_foreign) = (name, false),
-            ["chain", name, ..] => {
-                is_foreign = !table.starts_with(RULES_TABLE)
-                    && table != "firewalld"
-                    && !name.starts_with(OWN_CHAINS);
-                chains.push(Vec::new());
-            }
-            _ if is_foreign => chains
-                .last_mut()
-                .into_iter()
-                .for_each(|it| it.push(without_counts(&words))),
-            _ => {}
+        for listing in legacy_listings(table) {
+            rules.extend(find(&Ruleset::read_iptables("", table, &listing), pools));
         }
     }
-    chains
+    rules
 }
 
-fn without_counts(words: &[&str]) -> String {
-    let (mut kept, mut rest) = (Vec::new(), words);
-    loop {
-        rest = match rest {
-            [] => return kept.join(" "),
-            ["counter", "packets", _, "bytes", _, rest @ ..] => rest,
-            [word, rest @ ..] => {
-                kept.push(*word);
-                rest
-            }
-        };
-    }
+/// Only the administrator's chains count. firewalld has the gateway in Docker's zone.
+fn find(ruleset: &Ruleset, pools: TransitPools) -> Vec<String> {
+    let chains = ruleset.chains.iter().filter(|chain| {
+        !is_own_table(&chain.table)
+            && chain.table != "firewalld"
+            && !chain.name.starts_with(OWN_CHAINS)
+    });
+    let found = |chain: &Chain| {
+        let rules: Vec<String> = chain.rules.iter().map(|it| without_counters(it)).collect();
+        relying(&rules, pools)
+    };
+    chains.flat_map(found).collect()
 }
 
-fn chains_of_iptables(listing: &str) -> Vec<Vec<String>> {
-    let mut chains: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for line in listing.lines() {
-        let chain = line.strip_prefix("-A ").and_then(|it| it.split(' ').next());
-        if let Some(chain) = chain.filter(|it| !it.starts_with(OWN_CHAINS)) {
-            chains.entry(chain).or_default().push(line.to_owned());
-        }
-    }
-    chains.into_values().collect()
-}
-
-/// The routing mesh passes our gateway on every host. So a rule that accepts is only found in a chain that knows nothing of
-/// Docker's bridges, and any other rule if the chain does not repeat it for Docker's gateway.
+/// The routing mesh passes our gateway on every host. So a rule that accepts is only found in a chain that accepts nothing for
+/// Docker's gateway, and any other rule if the chain does not repeat it for Docker's gateway.
 fn relying(chain: &[String], pools: TransitPools) -> Vec<String> {
-    let knows_docker = chain.iter().any(|rule| rule.contains("docker"));
+    let accepts = |rule: &str| {
+        let verdict = rule
+            .split(" comment \"")
+            .next()
+            .unwrap_or(rule)
+            .to_lowercase();
+        verdict.ends_with("accept") || verdict.ends_with("return")
+    };
+    let names_bridge = |rule: &str| {
+        [docker_gateway::NAME, "docker*", "docker+"]
+            .iter()
+            .any(|it| rule.contains(it))
+    };
+    let admits_docker = chain.iter().any(|rule| accepts(rule) && names_bridge(rule));
     let relies = |rule: &&String| {
         let words: Vec<&str> = rule.split([' ', ',', '"']).collect();
         // The agent's own rules name the front address, and jump to its chains or to DOCKER-USER.
         let nets = || words.iter().flat_map(|it| it.split('-')).filter_map(net);
         let is_front = |it: IpNet| it == front(pools, it.addr().is_ipv4()).into();
-        let is_own =
-            nets().any(is_front) || rule.contains(OWN_CHAINS) || rule.ends_with(" DOCKER-USER");
+        let is_own = nets().any(is_front) && accepts(rule)
+            || rule.contains(OWN_CHAINS)
+            || rule.ends_with(" DOCKER-USER");
         let names_pool = nets().any(|it| pools.iter().any(|pool| pool.contains(&it)));
-        let accepts = ["accept", "return"]
-            .iter()
-            .any(|it| rule.to_lowercase().ends_with(it));
         let is_repeated = || {
             let twin = rule.replace(GATEWAY_NAME, docker_gateway::NAME);
             words.contains(&docker_gateway::NAME) || chain.contains(&twin)
         };
-        let is_harmless = is_own || accepts && knows_docker;
+        let states = rule.to_lowercase();
+        let is_for_replies = states.contains("established") && !states.contains("new");
+        let is_harmless = is_own || accepts(rule) && (admits_docker || is_for_replies);
         !is_harmless && (names_pool || words.contains(&GATEWAY_NAME) && !is_repeated())
     };
     chain.iter().filter(relies).cloned().collect()
@@ -100,13 +86,13 @@ fn relying(chain: &[String], pools: TransitPools) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn found(chains: &[Vec<String>]) -> Vec<String> {
+    fn found(ruleset: &Ruleset) -> Vec<String> {
         let pools = TransitPools {
             ipv4: "172.18.128.0/17".parse().ok(),
             docker_range: "172.18.0.0/16".parse().ok(),
             ..TransitPools::usual()
         };
-        chains.iter().flat_map(|it| relying(it, pools)).collect()
+        find(ruleset, pools)
     }
 
     #[test]
@@ -116,7 +102,13 @@ mod tests {
             ("-o ovgw -j DROP;-i docker_gwbridge -j DROP", 1),
             ("-o ovgw -j DROP;-o docker_gwbridge -j DROP", 0),
             ("-i ovgw -j ACCEPT", 1),
+            (
+                "-i ovgw -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
+                0,
+            ),
             ("-i ovgw -j ACCEPT;-i docker+ -j ACCEPT", 0),
+            ("-i ovgw -j ACCEPT;-i docker0 -j ACCEPT", 1),
+            ("-s 172.18.128.0/32 -j DROP", 1),
             ("-s 172.18.128.0/17 -j REJECT", 1),
             ("-s 172.18.0.0/16 -j REJECT", 0),
             ("-i ovgw -j OVERLAY-FORWARD;-o ovgw -j DOCKER-USER", 0),
@@ -134,7 +126,11 @@ mod tests {
                 rules.replace(';', "\n-A C ")
             );
 
-            assert_eq!(found(&chains_of_iptables(&listing)).len(), count, "{rules}");
+            assert_eq!(
+                found(&Ruleset::read_iptables("", "filter", &listing)).len(),
+                count,
+                "{rules}"
+            );
         }
     }
 
@@ -155,7 +151,7 @@ mod tests {
         }"#;
 
         assert_eq!(
-            found(&chains_of_nft(listing)),
+            found(&Ruleset::read(listing)),
             [r#"iifname "ovgw" tcp dport 22 drop"#]
         );
     }

@@ -13,15 +13,17 @@ use std::{
 use anyhow::{Context as _, Result};
 use overlay_api::{Client, ClientError, types::GetStatus};
 use overlay_config::Settings;
-use overlay_docker::plugin::{self, Scope};
+use overlay_datapath::control::planner::port_keys;
+use overlay_docker::plugin::{self, Scope, Unserved};
 use overlay_model::chain;
 use tokio::{runtime, time::sleep};
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
+use tracing::{debug, info, warn};
 
 use crate::{
     docker::{self, CANNOT_START},
-    plumbing::{boot, store},
+    owner::Store,
+    plumbing::{boot, docker_gateway, release_ports, store},
 };
 
 /// Time between two looks for the agent.
@@ -44,7 +46,8 @@ pub fn note_failed_start(run_dir: &Path, error: &(dyn Error + 'static)) {
 pub fn stand_by(config: Option<&Path>, data_dir: PathBuf, run_dir: PathBuf) -> Result<()> {
     // Docker keeps the scope until it restarts.
     let is_for_swarm = super::plugin::is_enabled(&data_dir)
-        || Settings::load(config, data_dir, run_dir.clone()).is_ok_and(|it| it.docker.is_for_swarm);
+        || Settings::load(config, data_dir.clone(), run_dir.clone())
+            .is_ok_and(|it| it.docker.is_for_swarm);
     let scope = if is_for_swarm {
         Scope::Swarm
     } else {
@@ -57,8 +60,23 @@ pub fn stand_by(config: Option<&Path>, data_dir: PathBuf, run_dir: PathBuf) -> R
             let listener = docker::inherited_socket()?.context("systemd has passed no socket")?;
             boot::remove_saved_tables(&run_dir);
             let (agent, cancel) = (Client::new(&run_dir), CancellationToken::new());
-            let refusing =
-                plugin::refuse(listener, scope, move || reason(&run_dir), cancel.clone());
+            let observe = move |event, id: &str| {
+                if let Err(error) = follow(&data_dir, event, id) {
+                    warn!(
+                        error = chain(&*error),
+                        endpoint = id,
+                        ?event,
+                        "could not act on a call of Docker"
+                    );
+                }
+            };
+            let refusing = plugin::refuse(
+                listener,
+                scope,
+                move || reason(&run_dir),
+                observe,
+                cancel.clone(),
+            );
             let waiting = async {
                 while !matches!(
                     agent.send(GetStatus { verbose: false }).await,
@@ -73,6 +91,38 @@ pub fn stand_by(config: Option<&Path>, data_dir: PathBuf, run_dir: PathBuf) -> R
                 .map(drop)
                 .context("could not answer Docker")
         })
+}
+
+/// Does what cannot wait for the agent: a removed container must not keep its ports from others, and one that was starting when the
+/// agent failed must not run without its policy.
+fn follow(data_dir: &Path, event: Unserved, id: &str) -> Result<()> {
+    let all = Store::peek(data_dir)?;
+    let Some(endpoint) = all.iter().find(|it| it.id == id) else {
+        return Ok(());
+    };
+    match event {
+        Unserved::Unpublished if !endpoint.ports.is_empty() => {
+            let ports = endpoint.ports.iter();
+            release_ports(ports.flat_map(|port| port_keys(port, endpoint.addresses())))?;
+            info!(
+                endpoint = endpoint.name,
+                "released the published ports of a container"
+            );
+        }
+        Unserved::Described if endpoint.has_docker_gateway() => {
+            let mut of_container = all.iter().filter(|it| it.netns == endpoint.netns);
+            if of_container.all(|it| it.bridge_port.is_none())
+                && docker_gateway::close_port_of(&endpoint.netns)?
+            {
+                warn!(
+                    endpoint = endpoint.name,
+                    "the container has no outside access until the agent runs"
+                );
+            }
+        }
+        Unserved::Unpublished | Unserved::Described => {}
+    }
+    Ok(())
 }
 
 fn reason(run_dir: &Path) -> String {

@@ -13,7 +13,11 @@ use tracing::debug;
 use crate::{
     owner,
     owner::{Command, Owner},
-    plumbing::{RULES_TABLE, boot::AWAITS_DOCKER, firewall},
+    plumbing::{
+        RULES_TABLE,
+        boot::{AWAITS_DOCKER, DOCKER_PROXY},
+        firewall,
+    },
     shared::Shared,
 };
 
@@ -34,7 +38,10 @@ pub(super) async fn watch(commands: mpsc::Sender<Command>, shared: Arc<Shared>) 
 async fn poll(commands: &mpsc::Sender<Command>, run_dir: &Path) {
     let mut known = None;
     while let Ok(now) = task::spawn_blocking(firewall::unannounced).await {
-        let now = (now, AWAITS_DOCKER.is_set(run_dir));
+        let now = (
+            now,
+            [AWAITS_DOCKER, DOCKER_PROXY].map(|it| it.is_set(run_dir)),
+        );
         if known.as_ref() != Some(&now)
             && owner::call(commands, Owner::follow_firewall).await.is_err()
         {

@@ -207,7 +207,7 @@ fn a_service_without_tasks_refuses_a_client_that_accepts_nothing() {
 }
 
 #[test]
-fn a_published_port_of_another_network_counts_as_the_node_of_its_task() {
+fn a_published_port_of_another_network_counts_as_the_own_node() {
     let scene = Scene::new(&[]);
     scene.service("shop", &["--publish=8080:80"]);
     let _task = scene.member(1, "task", &["--service=shop"]);
@@ -218,7 +218,7 @@ fn a_published_port_of_another_network_counts_as_the_node_of_its_task() {
         .expect("an endpoint");
     let explain = ["explain", "client", &format!("{}:8080", scene.node(0))];
 
-    for (place, outcome) in [(1, Outcome::Open), (0, Outcome::Refused)] {
+    for (place, outcome) in [(0, Outcome::Open), (1, Outcome::Refused)] {
         let rule = format!("--allow-to={}:8080", scene.node(place));
         scene.overlay(0, &["endpoint", "update", &rule, "client"]);
 

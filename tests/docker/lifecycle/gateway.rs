@@ -9,7 +9,10 @@ use std::{
 
 use overlay_tests::traffic::{RequestKind, Target};
 
-use crate::{A, AGREED, B, CLIENT, NAMES, SERVICE, Scene};
+use crate::{
+    A, AGREED, B, CLIENT, NAMES, SERVICE, Scene,
+    harmless::{NO_TYPO, TYPO},
+};
 
 const RUN: &str = "docker run --detach --stop-signal KILL --network ours";
 const TASK: &str = "docker exec $(docker ps --quiet --filter name=proxy)";
@@ -45,11 +48,15 @@ impl Scene {
     }
 
     pub(crate) fn has_docker_gateway(&self, place: usize) -> bool {
+        self.docker_version(place) >= 28
+    }
+
+    fn docker_version(&self, place: usize) -> u32 {
         let major = self.sh(
             place,
             "docker version --format '{{.Server.Version}}' | cut -d. -f1",
         );
-        major.parse::<u32>().expect("a version") >= 28
+        major.parse().expect("a version")
     }
 
     fn gateway_of(&self, container: &str) -> String {
@@ -123,10 +130,83 @@ fn docker_serves_the_ports_and_the_egress_of_a_new_host() {
     scene.sh(A, &scene.to_outside("docker exec plain", REFUSED));
     scene.sh(A, "iptables --delete DOCKER-USER 1; overlay doctor");
 
+    no_other_way_leads_past_the_bridge(&scene);
+    a_container_has_its_nodes_address_at_the_mesh(&scene);
+    ipv6_clients_of_the_mesh_are_left_to_a_proxy(&scene);
+    a_rule_that_closes_the_mesh_at_localhost_is_reported(&scene);
     one_udp_socket_answers_at_both_kinds_of_port(&scene);
     a_rule_for_our_gateway_is_reported(&scene);
     a_full_bridge_leaves_room_for_dockers_containers(&scene);
     the_setting_is_remembered_and_moves_no_container(&scene);
+}
+
+/// The task has routes through the agent's gateway for its replies.
+fn no_other_way_leads_past_the_bridge(scene: &Scene) {
+    let outside = scene.0.address(B);
+    scene.sh(
+        A,
+        &format!(
+            "task=$(docker ps --quiet --filter name=proxy)
+        address=$(docker inspect --format '{{{{.NetworkSettings.Networks.ours.IPAddress}}}}' $task)
+        gateway=${{address%.*}}.1
+        docker exec $task ping -c1 -W3 $gateway
+        if docker exec $task curl --max-time 2 $gateway; then exit 1; fi
+        if docker exec $task curl --max-time 2 --interface $address {outside}; then exit 1; fi
+        overlay stats | grep -w internal"
+        ),
+    );
+}
+
+fn a_container_has_its_nodes_address_at_the_mesh(scene: &Scene) {
+    let own = scene.0.address(A);
+    scene.set_label(&format!(
+        "add 'overlay.publish=8083:80,from={own} 8084:80,from={CLIENT} published=8085,target=80,mode=host'"
+    ));
+    scene.await_success(A, "docker exec plain curl --max-time 2 172.17.0.1:8083");
+    for port in [8084, 8085] {
+        scene.port(A, port).await_answer(AGREED).expect("an answer");
+    }
+    scene.sh(
+        A,
+        &format!("if docker exec plain curl --max-time 2 {own}:8084; then exit 1; fi"),
+    );
+}
+
+/// The file stands for Docker 29.8, and a server on the host for its docker-proxy, which dockerd only starts with IPVS.
+fn ipv6_clients_of_the_mesh_are_left_to_a_proxy(scene: &Scene) {
+    let server = "import socket; s = socket.create_server(('::', 8081), family=socket.AF_INET6)\nwhile True: s.accept()[0].sendall(b'proxy')";
+    scene.sh(A, &format!(
+        "docker run --detach --stop-signal KILL --name stand-in --network host box:1 python3 -c \"{server}\"
+        ip address add 2001:db8::1/64 dev eth0 nodad"
+    ));
+    scene.sh(B, "ip address add 2001:db8::2/64 dev eth0 nodad");
+    let ask =
+        |address| format!("timeout 3 bash -c 'head -c5 </dev/tcp/{address}/8081' | grep proxy");
+    scene.await_success(A, "ss -Hltn6 sport 8081 | grep .");
+    scene.sh(A, "touch /run/overlay/docker-proxy");
+    scene.await_success(B, &ask("2001:db8::1"));
+    scene.sh(A, &ask("::1"));
+    scene.port(A, 8081).await_answer(AGREED).expect("an answer");
+
+    // Docker's routing mesh does not reach a task with rules.
+    scene.set_label("add overlay.allow-from=any");
+    let refused = format!(
+        "status=0; curl --max-time 2 '[2001:db8::1]:8081' || status=$?; test $status = {REFUSED}"
+    );
+    scene.await_success(B, &refused);
+    scene.set_label("rm overlay.allow-from");
+    scene.sh(A, "docker rm --force stand-in; rm /run/overlay/docker-proxy; ip address delete 2001:db8::1/64 dev eth0");
+}
+
+fn a_rule_that_closes_the_mesh_at_localhost_is_reported(scene: &Scene) {
+    scene.sh(
+        A,
+        "iptables --append INPUT ! --in-interface lo --destination 127.0.0.0/8 --jump REJECT
+        curl --max-time 2 127.0.0.1:8080
+        if overlay doctor >/tmp/doctor; then exit 1; fi
+        $(tr -s '\n ' ' ' </tmp/doctor | grep -o 'iptables -I INPUT[^`]*')
+        curl --max-time 2 127.0.0.1:8081; overlay doctor; iptables --flush INPUT",
+    );
 }
 
 fn one_udp_socket_answers_at_both_kinds_of_port(scene: &Scene) {
@@ -235,6 +315,7 @@ fn policies_hold_at_dockers_gateway_and_leave_it_the_ports() {
     an_audit_sees_the_outside(&scene);
     the_hosts_own_dnat_opens_no_unpublished_port(&scene);
     a_container_keeps_its_policy_while_its_networks_change(&scene);
+    a_container_that_starts_as_the_agent_fails_is_closed(&scene);
 }
 
 fn an_audit_sees_the_outside(scene: &Scene) {
@@ -301,6 +382,100 @@ fn a_container_keeps_its_policy_while_its_networks_change(scene: &Scene) {
         scene.sh(A, &format!("docker network {change} moving"));
         assert_eq!(scene.gateway_of("moving"), gateway, "{change}");
         scene.sh(A, &scene.to_outside("docker exec moving", REFUSED));
+    }
+}
+
+/// The agent fails between Docker's last two calls. Its record is taken back to that moment, and the last call is repeated.
+fn a_container_that_starts_as_the_agent_fails_is_closed(scene: &Scene) {
+    scene.sh(A, &format!("{RUN} --name late box:1"));
+    scene.await_success(A, &scene.to_outside("docker exec late", 0));
+    scene.sh(A, &format!(
+        r#"{TYPO}; systemctl restart overlay-agent || true
+        id=$(docker inspect --format '{{{{.NetworkSettings.Networks.ours.EndpointID}}}}' late)
+        sed --in-place 's/"bridge_port"/"unknown"/' /var/lib/overlay/endpoints/$id.json
+        socket=$(systemctl show --property Listen --value overlay-docker.socket | cut -d' ' -f1)
+        curl --max-time 30 --unix-socket $socket --data '{{"EndpointID": "'$id'"}}' plugin/NetworkDriver.EndpointOperInfo
+        if docker exec late curl --max-time 2 {}; then exit 1; fi
+        {NO_TYPO}"#,
+        scene.0.address(B)
+    ));
+    scene.await_success(A, &scene.to_outside("docker exec late", 0));
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn a_failed_agent_leaves_the_port_of_a_removed_container_to_docker() {
+    let scene = Scene::installed(&NAMES[..=A]);
+    scene.sh(A, &format!(
+        "echo 'outside: {{gateway: overlay}}' >/etc/overlay/agent.yaml; systemctl restart overlay-agent
+        docker swarm init --advertise-addr {}; docker network create --driver overlay-ebpf:latest --attachable ours
+        {SERVICE} --name web --network ours --publish 8082:80 box:1
+        {RUN} --name moved --publish 8080:80 box:1; {RUN} --publish 8081:80 box:1",
+        scene.0.address(A)
+    ));
+    let answers = |ports: &[u16]| {
+        for port in ports {
+            scene
+                .port(A, *port)
+                .await_answer(AGREED)
+                .expect("an answer");
+        }
+    };
+    answers(&[8080, 8081, 8082]);
+
+    scene.sh(
+        A,
+        &format!(
+            "{TYPO}; systemctl restart overlay-agent || true
+        docker rm --force moved; docker run --detach --stop-signal KILL --publish 8080:80 box:1"
+        ),
+    );
+    answers(&[8080, 8081, 8082]);
+
+    scene.sh(A, "docker service rm web");
+    scene.await_success(
+        A,
+        "docker run --detach --stop-signal KILL --publish 8082:80 box:1",
+    );
+    scene.sh(
+        A,
+        "if overlay doctor >/tmp/doctor; then exit 1; fi
+        eval $(tr -s '\n ' ' ' </tmp/doctor | grep -o 'nft flush[^`]*')",
+    );
+    answers(&[8080, 8082]);
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn containers_of_dockers_nftables_backend_reach_our_ports() {
+    let scene = Scene::boot(&NAMES[..=A]);
+    if scene.docker_version(A) < 29 {
+        println!("note: this Docker has no backend for nftables");
+        return;
+    }
+    scene.sh(
+        A,
+        r#"sed --in-place 's/{/{"firewall-backend": "nftables", /' /etc/docker/daemon.json
+        sysctl net.ipv4.ip_forward=1; systemctl restart docker; iptables --policy FORWARD ACCEPT
+        nft list table ip docker-bridges; apt-get install --yes /share/overlay.deb"#,
+    );
+    scene.0.form_swarm().expect("a cluster");
+    scene.0.create_network("ours", "").expect("a network");
+    scene.sh(
+        A,
+        &format!(
+            "{RUN} --publish 8080:80 box:1; docker network create project
+        docker network create --opt com.docker.network.bridge.name=shop named"
+        ),
+    );
+    scene.port(A, 8080).await_answer(AGREED).expect("an answer");
+
+    for network in ["bridge", "project", "named"] {
+        let own = scene.0.address(A);
+        scene.sh(
+            A,
+            &format!("docker run --rm --network {network} box:1 curl --max-time 8 {own}:8080"),
+        );
     }
 }
 

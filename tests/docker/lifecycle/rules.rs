@@ -94,6 +94,26 @@ const RECIPES_FOR_THE_BRIDGE: &[&[&str]] = &[
     &["raw PREROUTING -i docker_gwbridge -p udp -j DROP"],
 ];
 
+/// Options of `docker_gwbridge`, after `com.docker.network.bridge.`. One of each line is drawn; the first is Docker's default.
+const BRIDGE_OPTIONS: [&[&str]; 5] = [
+    &["enable_icc=false", "enable_icc=true"],
+    &["enable_ip_masquerade=true", "enable_ip_masquerade=false"],
+    &[
+        "host_binding_ipv4=0.0.0.0",
+        "host_binding_ipv4=127.0.0.1",
+        "host_binding_ipv4=192.0.2.1",
+    ],
+    &[
+        "gateway_mode_ipv4=nat",
+        "gateway_mode_ipv4=nat-unprotected",
+        "gateway_mode_ipv4=routed",
+    ],
+    &["trusted_host_interfaces=lo", "trusted_host_interfaces=eth0"],
+];
+
+/// After so many combinations, new hosts get a bridge with other options.
+const COMBINATIONS_FOR_A_BRIDGE: u64 = 20;
+
 /// From the manual: it does not apply to clients of the ports that our gateway publishes.
 const SKIPPED: &str = "nat PREROUTING -i eth0 -p tcp --dport 8080:9080 -j REDIRECT --to-ports 9";
 
@@ -160,7 +180,12 @@ impl Scene {
             "docker network create --driver {driver} {name}
             {SERVICE} --name {name} --hostname task --network {name} --endpoint-mode dnsrr {publish} {publish},protocol=udp box:1"
         ));
-        self.await_success(A, &format!("curl --max-time 2 127.0.0.1:{port}"));
+        self.await_success(
+            A,
+            &format!(
+                "docker exec $(docker ps --quiet --filter name={name}) curl --max-time 2 localhost"
+            ),
+        );
         let process = format!(
             "$(docker inspect --format '{{{{.State.Pid}}}}' $(docker ps --quiet --filter name={name}))"
         );
@@ -181,6 +206,22 @@ impl Scene {
         let address = |text: &str| text.parse::<IpAddr>().expect("an address");
         ways.map(|(name, from, to, port)| (name, from.clone(), (address(to), port).into()))
             .into()
+    }
+
+    /// Each task is asked at its address on the bridge: by the other one, and by a neighbour of the host that has a route.
+    fn add_bridge_ways(&self, ways: &mut [Vec<Way>; 2]) {
+        let tasks = ways.each_ref().map(|ways| ways[0].1.clone());
+        let own = self.0.address(A);
+        let route = format!("route replace 172.18.0.0/16 via {own}");
+        self.client().ip(&[route]).expect("a route");
+        for (at, ways) in ways.iter_mut().enumerate() {
+            let route = tasks[at].ip(&["route get 172.18.0.1"]).expect("a route");
+            let mut words = route.split(' ').skip_while(|word| *word != "src");
+            let address: IpAddr = words.nth(1).and_then(|it| it.parse().ok()).expect(&route);
+            let to = (address, 80).into();
+            ways.push(("on the bridge, from a task", tasks[1 - at].clone(), to));
+            ways.push(("on the bridge, from outside", self.client(), to));
+        }
     }
 
     fn apply(&self, verb: &str, rules: &[String]) {
@@ -223,6 +264,38 @@ fn a_task_behind_our_gateway_has_the_same_fate() {
 }
 
 fn compare_fates(keeps_our_gateway: bool) {
+    let seed = setting::number("OVERLAY_SEED", 1);
+    let (mut random, mut outcomes) = (StdRng::seed_from_u64(seed), BTreeSet::new());
+    let mut left = setting::number("OVERLAY_COMBINATIONS", 16);
+    let mut has_options = false;
+    println!("seed {seed}");
+    while left > 0 {
+        // Even a short run has a bridge with other options than the defaults.
+        let count = if keeps_our_gateway {
+            left
+        } else {
+            left.min(COMBINATIONS_FOR_A_BRIDGE / if has_options { 1 } else { 2 })
+        };
+        let options = BRIDGE_OPTIONS.map(|values| *values.choose(&mut random).expect("a value"));
+        let options = has_options.then_some(&options[..]);
+        outcomes.extend(compare_on_new_hosts(
+            keeps_our_gateway,
+            options,
+            count,
+            &mut random,
+        ));
+        (left, has_options) = (left - count, true);
+    }
+    println!("{} different fates", outcomes.len());
+    assert!(outcomes.len() > 1);
+}
+
+fn compare_on_new_hosts(
+    keeps_our_gateway: bool,
+    options: Option<&[&str]>,
+    count: u64,
+    random: &mut StdRng,
+) -> BTreeSet<Fate> {
     let scene = Scene::boot(&NAMES[..=B]);
     let (own, server) = (
         scene.0.address(A),
@@ -233,6 +306,14 @@ fn compare_fates(keeps_our_gateway: bool) {
         scene.sh(A, "echo 'outside: {gateway: overlay}' >>/etc/overlay/agent.yaml; systemctl restart overlay-agent");
     }
     let is_dockers = !keeps_our_gateway && scene.has_docker_gateway(A);
+    let options = options.filter(|_| is_dockers);
+    if let Some(options) = options {
+        let each = " --opt com.docker.network.bridge.";
+        scene.sh(A, &format!(
+            "docker network create --subnet 172.18.0.0/16{each}name=docker_gwbridge{each}{} docker_gwbridge",
+            options.join(each)
+        ));
+    }
     let recipes = [
         RECIPES,
         if is_dockers {
@@ -250,12 +331,18 @@ fn compare_fates(keeps_our_gateway: bool) {
     let host = scene.namespace_of("own", "1");
     host.sysctl("net.ipv4.icmp_ratemask", "0")
         .expect("no limit");
-    let [dockers, ours] = DRIVERS.map(|driver| scene.ways(&host, driver));
+    let mut ways = DRIVERS.map(|driver| scene.ways(&host, driver));
+    if options.is_some() {
+        scene.add_bridge_ways(&mut ways);
+    } else {
+        for (_, _, digit) in DRIVERS {
+            scene.await_success(A, &format!("curl --max-time 2 127.0.0.1:{digit}080"));
+        }
+    }
+    let [dockers, ours] = ways;
 
-    let seed = setting::number("OVERLAY_SEED", 1);
-    let (mut random, mut rules, mut outcomes) =
-        (StdRng::seed_from_u64(seed), Vec::new(), BTreeSet::new());
-    for step in 0..=setting::number("OVERLAY_COMBINATIONS", 8) {
+    let (mut rules, mut outcomes) = (Vec::new(), BTreeSet::new());
+    for step in 0..=count {
         scene.apply(" -I ", &rules);
         let has = |ending| rules.iter().any(|it| it.ends_with(ending));
         // `br_netfilter` would send the resets for Docker's task from the wrong address.
@@ -272,17 +359,16 @@ fn compare_fates(keeps_our_gateway: bool) {
         if !is_dockers && has(SKIPPED) && observed.remove(way) != expected.remove(way) {
             scene.sh(A, "overlay doctor --format json | grep -F 8080-9080");
         }
-        assert_eq!(observed, expected, "seed {seed}, step {step}: {rules:#?}");
+        assert_eq!(observed, expected, "{options:?}, step {step}: {rules:#?}");
         let has_failed =
             |(way, it): (&String, &String)| way.starts_with("tcp") && it.contains("fails");
         assert!(
-            step > 0 || !observed.iter().any(has_failed),
+            step > 0 || options.is_some() || !observed.iter().any(has_failed),
             "{observed:#?}"
         );
         outcomes.insert(observed);
         scene.apply(" -D ", &rules);
-        rules = combination(&mut random, &recipes);
+        rules = combination(random, &recipes);
     }
-    println!("{} different fates", outcomes.len());
-    assert!(outcomes.len() > 1);
+    outcomes
 }

@@ -496,13 +496,7 @@ impl View<'_> {
             .vips
             .iter()
             .any(|vip| self.is_balanced(&vip.network));
-        let differs_at_own_node = |observer: &Member| {
-            let is_on_bridge = |member: &Member| self.is_on_dockers_bridge(member);
-            self.deployed.is_enclosed(observer)
-                || port.protocol == Protocol::Udp
-                    && is_on_bridge(observer)
-                    && tasks().any(is_on_bridge)
-        };
+        let differs_at_own_node = |observer: &Member| self.deployed.is_enclosed(observer);
         let question = |place| {
             let label = format!("{title} of {}", node(observer, place));
             let is_near = |observer: &&Member| observer.place == place;

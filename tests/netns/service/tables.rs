@@ -59,7 +59,7 @@ impl Service {
                 vni: VNI,
                 peer,
                 service: 1,
-                _reserved: 0,
+                next: 0,
             };
             backends.insert(number, backend, 0).expect("insert");
         }

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use overlay_common::service::Backend;
+use overlay_common::{
+    flow::{FLOW_REVERSE, Flow, FlowKey},
+    interface::Interface,
+    service::Backend,
+};
 use overlay_tests::interrupt;
 
 use super::{
@@ -328,4 +332,60 @@ fn a_reply_on_the_slow_path_is_followed_by_its_own_connection_alone() {
 
         expect(&fixture.run(FROM_UNDERLAY, &other), Walk::MeshReturned);
     }
+}
+
+#[test]
+fn a_process_of_the_entry_node_keeps_its_address_if_the_gateways_ports_are_in_use() {
+    let mut fixture = published();
+    fixture.send_as_server();
+    let mut node: Array<_, Node> = fixture.map(abi::map::NODE);
+    let entry = node.get(&0, 0).expect("the node");
+    node.set(
+        0,
+        Node {
+            has_front: 1,
+            ..entry
+        },
+        0,
+    )
+    .expect("set the node");
+    let mut interfaces: HashMap<_, u32, Interface> = fixture.map(abi::map::INTERFACE);
+    let server = interfaces.get(&1, 0).expect("the interface");
+    interfaces.insert(2, server, 0).expect("insert");
+    let family = families_here().next().expect("IPv4");
+    let client = IpAddr::from(PEER_VTEP);
+    let open = |fixture: &mut Fixture, destination| {
+        let mut send = |flags| {
+            let message = message(TCP, [CLIENT_PORT, FAR], flags);
+            let request = between((ROUTER_MAC, ROUTER_MAC), client, destination, TCP, &message);
+            let delivered = fixture.run(FROM_UNDERLAY, &encapsulated(PEER_VTEP, &request));
+            expect(&delivered, Walk::MeshDelivered);
+            <[u8; 4]>::try_from(&delivered.packet[26..30]).expect("an address")
+        };
+        send(SYN);
+        let seen = IpAddr::from(send(ACK));
+        let message = message(TCP, [TARGET, CLIENT_PORT], ACK);
+        let answer = between(
+            (SERVER_MAC, GATEWAY_MAC),
+            family.server,
+            seen,
+            TCP,
+            &message,
+        );
+        expect(&fixture.run(FROM_CONTAINER, &answer), Walk::MeshReplied);
+        seen
+    };
+    assert_ne!(open(&mut fixture, client), client);
+    let mut flows: HashMap<_, FlowKey, Flow> = fixture.map(abi::map::FLOW);
+    let mut entries = flows.iter().map(|entry| entry.expect("an entry"));
+    let (mut key, flow) = entries
+        .find(|(_, it)| it.kind == FLOW_REVERSE)
+        .expect("a reverse entry");
+    // These ports can replace a client's own.
+    for port in 1024..32_768_u16 {
+        key.destination_port = port.to_be_bytes();
+        flows.insert(key, flow, 0).expect("insert");
+    }
+
+    assert_eq!(open(&mut fixture, [127, 0, 0, 1].into()), client);
 }

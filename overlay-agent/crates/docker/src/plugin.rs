@@ -139,8 +139,17 @@ pub async fn serve<D: Driver>(
         .await
 }
 
+/// What Docker does with an endpoint although the driver is away.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Unserved {
+    /// Its container is about to start, or runs.
+    Described,
+    /// Its published ports are free.
+    Unpublished,
+}
+
 /// Stands in for the driver until `cancel`: Docker accepts the plugin, and shows `reason` for every
-/// container that needs it.
+/// container that needs it. `observe` gets an endpoint's identifier before Docker gets its answer.
 ///
 /// # Errors
 /// The socket failed.
@@ -148,9 +157,20 @@ pub async fn refuse(
     listener: UnixListener,
     scope: Scope,
     reason: impl Fn() -> String + Clone + Send + Sync + 'static,
+    observe: impl Fn(Unserved, &str) + Clone + Send + Sync + 'static,
     cancel: CancellationToken,
 ) -> io::Result<()> {
     let reply = move |uri: Uri, body: Bytes| async move {
+        let event = match uri.path() {
+            DESCRIBE => Some(Unserved::Described),
+            "/NetworkDriver.RevokeExternalConnectivity" | "/NetworkDriver.Leave" => {
+                Some(Unserved::Unpublished)
+            }
+            _ => None,
+        };
+        if let (Some(event), Ok(call)) = (event, read::<EndpointCall>(&body)) {
+            observe(event, &call.id);
+        }
         answer(&confirmation(uri.path(), &body).unwrap_or_else(|| refusal(&reason())))
     };
     axum::serve(listener, facts(scope).fallback(reply))

@@ -22,6 +22,9 @@ pub struct BackendEntry {
     /// The task's node; `None`: this one.
     pub peer: Option<PeerId>,
     pub service: u32,
+    /// If the service has published ports: a backend on the same node in the service's next network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<BackendId>,
 }
 
 /// A virtual address.

@@ -10,6 +10,7 @@ use super::{Place, PublishedPort, ServiceId, Vni};
 /// A service as this node load-balances it. It depends on the managers' settings, the live tasks and the networks of
 /// this node.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Balanced {
     /// Its virtual addresses in the networks of this node.
     pub vips: BTreeSet<Place>,
@@ -19,6 +20,8 @@ pub struct Balanced {
     pub yielded: BTreeSet<PublishedPort>,
     /// Those of them that Docker's routing mesh publishes too.
     pub dockers: BTreeSet<PublishedPort>,
+    /// Whether Docker's routing mesh can reach its tasks: it has no rules, for which they would leave Docker's ingress network.
+    pub is_open_to_docker: bool,
     /// The network through which published ports reach the tasks.
     pub port_network: Option<Vni>,
     /// Whether the tasks' nodes answer outside clients directly (direct server return).

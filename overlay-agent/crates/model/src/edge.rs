@@ -17,14 +17,17 @@ pub struct Forwarded {
     pub ports: BTreeMap<PortKey, Option<HostPort>>,
     /// The tasks behind the others by their transit addresses, also those that take no new connections.
     pub tasks: BTreeMap<IpAddr, BackendId>,
-    /// Those of them that have one port for these clients and for those of the routing mesh.
-    pub beside_mesh: BTreeSet<IpAddr>,
+    /// Those of them whose connections the programs must track: they have one port for these clients and for those of the
+    /// routing mesh, or Docker's gateway, so that they may send nothing else to ours.
+    pub tracked: BTreeSet<IpAddr>,
     /// Single ports of these ranges that other processes have.
     pub taken: BTreeSet<PortKey>,
     /// Those whose new clients are left to Docker's routing mesh.
     pub yielded: BTreeSet<PortKey>,
     /// Whether a network of this node or a task of these ports has had IPv6.
     pub has_ipv6: bool,
+    /// Whether a container of this node has Docker's gateway.
+    pub has_docker_gateway: bool,
 }
 
 /// A port that leads to tasks of this node alone, so that the host can translate it.

@@ -122,6 +122,9 @@ pub struct InterfaceEntry {
     pub has_policy: bool,
     /// Whether it has one, and nothing else needs its packets at its host end.
     pub has_shortcut: bool,
+    /// Whether its container has Docker's gateway, so that ours only serves its DNS queries and published ports.
+    #[serde(default)]
+    pub has_docker_gateway: bool,
 }
 
 /// The rules of a container of this node. Names, lists and sets of ports are hashes here, and 0 is none.

@@ -29,6 +29,7 @@ pub(crate) async fn stand_by(settings: &Settings, cancel: &CancellationToken) ->
         listener,
         plugin::Scope::Swarm,
         || REASON.to_owned(),
+        |_, _| {},
         cancel.clone(),
     );
     refusing.await.context("could not answer Docker")

@@ -5,8 +5,10 @@ use std::{fmt, net::IpAddr};
 
 use ipnet::IpNet;
 
-use super::listing::{Chain, Ruleset};
-use crate::plumbing::GATEWAY_NAME;
+use crate::plumbing::{
+    GATEWAY_NAME,
+    firewall::listing::{Chain, Ruleset, without_counters, words},
+};
 
 /// Maximum depth of jumps, as in the kernel.
 pub(super) const MAX_DEPTH: u32 = 16;
@@ -325,40 +327,4 @@ fn state(value: &str, is_established: bool) -> Match {
 fn elements(set: &str) -> impl Iterator<Item = &str> {
     let inside = set.trim_start_matches('{').trim_end_matches('}');
     inside.split(',').map(str::trim)
-}
-
-/// The words of a rule; a quoted text or a set is one.
-pub(super) fn words(rule: &str) -> Vec<String> {
-    let mut words = vec![String::new()];
-    let (mut is_quoted, mut is_set) = (false, false);
-    for letter in rule.chars() {
-        match letter {
-            '"' => is_quoted = !is_quoted,
-            '{' if !is_quoted => is_set = true,
-            '}' if !is_quoted => is_set = false,
-            _ => {}
-        }
-        if letter.is_whitespace() && !is_quoted && !is_set {
-            words.push(String::new());
-        } else if let Some(word) = words.last_mut() {
-            word.push(letter);
-        }
-    }
-    words.retain(|word| !word.is_empty());
-    words
-}
-
-/// A rule as a user would write it.
-pub(super) fn without_counters(rule: &str) -> String {
-    let words = words(rule);
-    let mut rest = &words[..];
-    let mut text = Vec::new();
-    while let Some(word) = rest.first() {
-        let is_counter = word == "counter" && rest.get(1).is_some_and(|next| next == "packets");
-        if !is_counter {
-            text.push(word.as_str());
-        }
-        rest = &rest[if is_counter { 5.min(rest.len()) } else { 1 }..];
-    }
-    text.join(" ")
 }

@@ -11,14 +11,13 @@ use overlay_model::{TransitPools, transit_address};
 use super::{
     ANY_PORT, FORWARDED, NAME, anywhere, disguised,
     evaluate::{Dropped, Packet, dropped},
-    listing::Ruleset,
 };
 use crate::{
     doctor::{fail, finding, warn},
     plumbing::{
         GATEWAY_NAME,
         boot::has_data_plane,
-        firewall::{DOCKER_USER, Firewall, Opening, nft_command},
+        firewall::{DOCKER_USER, Firewall, Opening, listing::Ruleset, nft_command},
         front, interface_name,
     },
     shared::Shared,

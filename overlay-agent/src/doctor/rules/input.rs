@@ -1,8 +1,9 @@
-//! Input rules that treat our containers unlike Docker's, because they name its bridge, or only the beginning of its subnet.
+//! Input rules that treat our gateway unlike Docker's: they name its bridge or only the beginning of its subnet, or expect
+//! 127.0.0.1 at the loopback device alone.
 
 use std::{
     collections::BTreeSet,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
 use ipnet::IpNet;
@@ -11,15 +12,16 @@ use overlay_kernel::netlink::Socket;
 use overlay_model::{Protocol, TransitPools, transit_address};
 
 use super::{
-    NAME, RECEIVED,
+    ANY_PORT, NAME, RECEIVED,
     evaluate::{Packet, dropped},
-    listing::Ruleset,
 };
 use crate::{
     doctor::{fail, some_of, warn},
     plumbing::{
         GATEWAY_NAME,
         docker_ranges::{BRIDGES, bridge},
+        firewall::listing::Ruleset,
+        front, host_address,
         port_users::listeners,
     },
 };
@@ -48,6 +50,35 @@ pub(super) fn checks(ruleset: &Ruleset, pools: TransitPools) -> Option<Vec<Check
     // Its first task, behind the host and the routing mesh.
     let task = host.hosts().nth(2)?;
     compare(ruleset, (task, pool), servers.into_iter().take(MAX_SERVERS))
+}
+
+/// The replies to the host's connections to a published port at 127.0.0.1 arrive at the gateway.
+pub(super) fn loopback(ruleset: &Ruleset, pools: TransitPools) -> Option<Check> {
+    let reply = |destination| Packet {
+        source: front(pools, true),
+        destination,
+        protocol: "tcp",
+        port: Some(ANY_PORT),
+        is_received: true,
+        device: Some(GATEWAY_NAME),
+        forwarded_to: None,
+        is_established: true,
+    };
+    // Another check reports a rule that drops all replies.
+    if dropped(ruleset, RECEIVED, &reply(host_address(pools, true))).is_some() {
+        return None;
+    }
+    let rule = dropped(ruleset, RECEIVED, &reply(Ipv4Addr::LOCALHOST.into()))?;
+    Some(fail(
+        NAME,
+        format!(
+            "this host cannot reach the ports that the agent publishes at 127.0.0.1: their replies are dropped by {rule}"
+        ),
+        format!(
+            "accept them before that rule: `iptables -I INPUT -i {GATEWAY_NAME} -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT`, \
+             or `iifname {GATEWAY_NAME} ct state established,related accept` in nftables"
+        ),
+    ))
 }
 
 fn compare(
@@ -99,6 +130,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_rule_for_loopback_addresses_at_other_devices_fails() {
+        let hardened = "iifname != \"lo\" ip daddr 127.0.0.0/8 reject";
+        for (rules, fails) in [
+            (hardened.to_owned(), true),
+            (
+                format!("iifname \"ovgw\" ct state established,related accept\n{hardened}"),
+                false,
+            ),
+            (hardened.replace("daddr", "saddr"), false),
+        ] {
+            let check = loopback(&input_chain(&rules), TransitPools::usual());
+
+            assert_eq!(check.map(|it| it.verdict), fails.then_some(Fail), "{rules}");
+        }
+    }
+
+    fn input_chain(rules: &str) -> Ruleset {
+        Ruleset::read(&format!(
+            "table ip t {{\nchain c {{\ntype filter hook input priority 0;\n{rules}\n}}\n}}"
+        ))
+    }
+
+    #[test]
     fn only_rules_that_tell_the_drivers_apart_are_found() {
         for (rules, expected) in [
             (
@@ -117,13 +171,10 @@ mod tests {
                 None,
             ),
         ] {
-            let listing = format!(
-                "table ip t {{\nchain c {{\ntype filter hook input priority 0;\n{rules}\n}}\n}}"
-            );
             let sources = ([172, 18, 0, 3].into(), "172.18.128.0/17".parse().unwrap());
             let servers = [(Protocol::Tcp, ([172, 18, 0, 1], 5432).into())];
 
-            let checks = compare(&Ruleset::read(&listing), sources, servers.into_iter()).unwrap();
+            let checks = compare(&input_chain(rules), sources, servers.into_iter()).unwrap();
 
             assert_eq!(checks.first().map(|it| it.verdict), expected, "{rules}");
         }

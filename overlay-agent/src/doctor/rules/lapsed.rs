@@ -6,13 +6,13 @@ use ipnet::IpNet;
 use overlay_datapath::bpf::FIREWALL_ALIAS;
 use overlay_model::subnet::overlap;
 
-use super::{
-    evaluate::{without_counters, words},
-    listing::{Chain, Ruleset},
-};
 use crate::plumbing::{
     GATEWAY_NAME,
-    firewall::{DOCKER_USER, net, nft_command},
+    firewall::{
+        DOCKER_USER,
+        listing::{Chain, Ruleset, without_counters, words},
+        net, nft_command,
+    },
 };
 
 /// A rule of iptables or of nft.

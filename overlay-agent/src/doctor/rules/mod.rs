@@ -4,7 +4,6 @@ mod evaluate;
 mod forward;
 mod input;
 mod lapsed;
-mod listing;
 mod skipped;
 #[cfg(test)]
 mod tests;
@@ -14,7 +13,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use evaluate::{Dropped, Packet, dropped};
 use ipnet::IpNet;
-use listing::Ruleset;
 use overlay_api::types::Check;
 use overlay_datapath::bpf::FIREWALL_ALIAS;
 use overlay_kernel::{netlink::Socket, xfrm::ESP_PORT};
@@ -26,8 +24,8 @@ use crate::{
     plumbing::{
         DNS_ADDRESSES, GATEWAY_NAME, RULES_TABLE,
         boot::has_data_plane,
-        firewall::{DOCKER_USER, Firewall, listings},
-        front, host_address, nft_text,
+        firewall::{DOCKER_USER, Firewall, listing::Ruleset, listings},
+        front, host_address, is_own_table, nft_text,
     },
     shared::Shared,
 };
@@ -105,6 +103,8 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
         .filter(|_| !is_egress_dockers)
         .and_then(|pools| input::checks(&ruleset, pools));
     checks.extend(at_host.into_iter().flatten());
+    let pools = shared.transit_pools().filter(|_| has_ports);
+    checks.extend(pools.and_then(|pools| input::loopback(&ruleset, pools)));
     checks.extend(flowtable(&ruleset));
     checks.extend(skipped::at_ports(shared, &ruleset));
     // Output rules for Docker's ranges are not meant for containers.
@@ -356,7 +356,7 @@ fn disguised(pools: TransitPools, address: IpAddr) -> IpAddr {
 /// The ruleset without the agent's own tables.
 fn foreign_rules() -> Option<Ruleset> {
     let mut ruleset = Ruleset::read(&nft_text(&["ruleset"])?);
-    ruleset.chains.retain(|chain| chain.table != RULES_TABLE);
+    ruleset.chains.retain(|chain| !is_own_table(&chain.table));
     Some(ruleset)
 }
 

@@ -5,12 +5,17 @@ use overlay_model::PortKey;
 
 use super::{
     NAME,
-    evaluate::{MAX_DEPTH, Packet, may_match, without_counters},
-    listing::{Chain, Ruleset},
+    evaluate::{MAX_DEPTH, Packet, may_match},
 };
 use crate::{
     doctor::{some_of, warn},
-    plumbing::{firewall::legacy_listings, routes::everywhere},
+    plumbing::{
+        firewall::{
+            legacy_listings,
+            listing::{Chain, Ruleset, without_counters},
+        },
+        routes::everywhere,
+    },
     shared::Shared,
 };
 

@@ -1,9 +1,7 @@
 //! Tests of parsing and evaluating rulesets.
 
-use super::{
-    evaluate::{Packet, dropped},
-    listing::Ruleset,
-};
+use super::evaluate::{Packet, dropped};
+use crate::plumbing::firewall::listing::Ruleset;
 
 const FIREWALLD: &str = include_str!("../../../../tests/netns/firewalls/firewalld.nft");
 /// As nft shows the rules that ufw has written with iptables.

@@ -4,10 +4,12 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::{evaluate::without_counters, listing::Ruleset};
 use crate::plumbing::{
     GATEWAY_NAME,
-    firewall::{DOCKER_USER, OWN_CHAIN},
+    firewall::{
+        DOCKER_USER, OWN_CHAIN,
+        listing::{Ruleset, without_counters},
+    },
 };
 
 /// The rules in chains named [`DOCKER_USER`] at another hook. fail2ban makes one if it uses nftables.

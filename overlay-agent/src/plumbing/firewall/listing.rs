@@ -4,31 +4,31 @@ use std::collections::BTreeMap;
 
 /// The base chains and other chains of all tables.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(super) struct Ruleset {
-    pub(super) chains: Vec<Chain>,
+pub(crate) struct Ruleset {
+    pub(crate) chains: Vec<Chain>,
     /// The name of each set with its `@`, and its elements as printed.
-    pub(super) sets: Vec<(String, String)>,
+    pub(crate) sets: Vec<(String, String)>,
 }
 
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(super) struct Chain {
+pub(crate) struct Chain {
     /// `ip`, `ip6`, `inet`, …
-    pub(super) family: String,
-    pub(super) table: String,
-    pub(super) name: String,
+    pub(crate) family: String,
+    pub(crate) table: String,
+    pub(crate) name: String,
     /// The hook of a base chain, such as `input`.
-    pub(super) hook: Option<String>,
+    pub(crate) hook: Option<String>,
     /// Whether it is a base chain for NAT, at the priority of iptables or behind it.
-    pub(super) is_late_nat: bool,
+    pub(crate) is_late_nat: bool,
     /// Whether its policy is drop.
-    pub(super) drops: bool,
+    pub(crate) drops: bool,
     /// Its rules, as printed.
-    pub(super) rules: Vec<String>,
+    pub(crate) rules: Vec<String>,
 }
 
 impl Ruleset {
     /// Objects other than chains and sets are skipped.
-    pub(super) fn read(listing: &str) -> Self {
+    pub(crate) fn read(listing: &str) -> Self {
         let mut ruleset = Self::default();
         // The current table and chain. Other blocks are tracked only by their depth.
         let (mut table, mut chain) = ((String::new(), String::new()), None);
@@ -81,7 +81,7 @@ impl Ruleset {
     }
 
     /// The same for `iptables --list-rules`. The program stands for the family.
-    pub(super) fn read_iptables(program: &str, table: &str, listing: &str) -> Self {
+    pub(crate) fn read_iptables(program: &str, table: &str, listing: &str) -> Self {
         let mut chains = BTreeMap::new();
         for line in listing.lines() {
             let mut words = line.splitn(3, ' ');
@@ -106,11 +106,47 @@ impl Ruleset {
     }
 
     /// A chain of the same table.
-    pub(super) fn sibling(&self, of: &Chain, name: &str) -> Option<&Chain> {
+    pub(crate) fn sibling(&self, of: &Chain, name: &str) -> Option<&Chain> {
         self.chains
             .iter()
             .find(|it| it.name == name && it.table == of.table && it.family == of.family)
     }
+}
+
+/// The words of a rule; a quoted text or a set is one.
+pub(crate) fn words(rule: &str) -> Vec<String> {
+    let mut words = vec![String::new()];
+    let (mut is_quoted, mut is_set) = (false, false);
+    for letter in rule.chars() {
+        match letter {
+            '"' => is_quoted = !is_quoted,
+            '{' if !is_quoted => is_set = true,
+            '}' if !is_quoted => is_set = false,
+            _ => {}
+        }
+        if letter.is_whitespace() && !is_quoted && !is_set {
+            words.push(String::new());
+        } else if let Some(word) = words.last_mut() {
+            word.push(letter);
+        }
+    }
+    words.retain(|word| !word.is_empty());
+    words
+}
+
+/// A rule as a user would write it.
+pub(crate) fn without_counters(rule: &str) -> String {
+    let words = words(rule);
+    let mut rest = &words[..];
+    let mut text = Vec::new();
+    while let Some(word) = rest.first() {
+        let is_counter = word == "counter" && rest.get(1).is_some_and(|next| next == "packets");
+        if !is_counter {
+            text.push(word.as_str());
+        }
+        rest = &rest[if is_counter { 5.min(rest.len()) } else { 1 }..];
+    }
+    text.join(" ")
 }
 
 /// The lines without comments. A set that spans several lines is joined into one.

@@ -3,10 +3,12 @@
 
 mod incompatible;
 mod iptables;
+pub(crate) mod listing;
 mod nftables;
 mod placement;
 
 use std::{
+    collections::BTreeSet,
     io::{self, Write as _},
     net::IpAddr,
     process::Command,
@@ -35,6 +37,8 @@ const COMMENT: &str = "overlay";
 pub(crate) struct Firewall {
     filters: Vec<Filter>,
     chains: Vec<ForwardChain>,
+    /// The bridges of Docker's nftables backend.
+    nftables_bridges: BTreeSet<String>,
     has_docker_run: bool,
 }
 
@@ -51,6 +55,8 @@ impl Firewall {
         let has_docker_run = has_docker_run() || docker_ranges::settings()["iptables"] == false;
         let known = nftables::list(&["chains"], "chain");
         let filters = Filter::all(known.as_deref());
+        let nftables_bridges = known.iter().flatten().filter_map(nftables::docker_bridge);
+        let nftables_bridges = nftables_bridges.collect();
         let chains = ForwardChain::all(known.unwrap_or_default(), |is_v4| {
             filters
                 .iter()
@@ -59,6 +65,7 @@ impl Firewall {
         Self {
             filters,
             chains,
+            nftables_bridges,
             has_docker_run,
         }
     }
@@ -94,6 +101,11 @@ impl Firewall {
         DockerRules {
             bridges: usual
                 .chain(self.filters.iter().flat_map(|it| it.bridges.clone()))
+                .chain(self.nftables_bridges.iter().cloned())
+                .collect(),
+            sealed: (self.nftables_bridges.iter())
+                .filter(|bridge| has_only_containers(bridge))
+                .cloned()
                 .collect(),
             masqueraded: (pools.docker_range)
                 .filter(|range| self.filters.iter().any(|it| it.masquerades(*range))),
@@ -164,6 +176,11 @@ fn removed(results: impl Iterator<Item = io::Result<Option<String>>>) -> Vec<Str
     results
         .filter_map(|it| it.inspect_err(warn).ok()?)
         .collect()
+}
+
+/// False if clients from outside may arrive at a bridge of Docker's, because an administrator has added a NIC to it.
+fn has_only_containers(bridge: &str) -> bool {
+    docker_ranges::ports(bridge).all(|name| name.starts_with("veth"))
 }
 
 /// Docker's bridges stay until a reboot.

@@ -13,6 +13,15 @@ const EARLY: Range<i64> = -99..0;
 /// The name of its table. Those that begin with it stop all traffic on purpose, during a reload or in panic mode.
 const FIREWALLD: &str = "firewalld";
 
+/// The bridge for which Docker's nftables backend has made this chain.
+pub(super) fn docker_bridge(chain: &Value) -> Option<String> {
+    let [_, table, name] = names(chain);
+    let bridge = name.strip_prefix("filter-forward-in__");
+    bridge
+        .filter(|_| table == "docker-bridges")
+        .map(str::to_owned)
+}
+
 /// As nft lists it.
 #[derive(Debug)]
 pub(super) struct ForwardChain(Value);

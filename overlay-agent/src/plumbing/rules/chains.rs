@@ -13,7 +13,10 @@ use overlay_datapath::bpf::{gateway_address, marks::REASSEMBLE, mesh_source};
 use overlay_model::TransitPools;
 
 use super::{DockerRules, alias, masquerade};
-use crate::plumbing::gateway::{DNS_ADDRESSES, NEAR, front, host_address};
+use crate::plumbing::{
+    docker_gateway::NAME as BRIDGE,
+    gateway::{DNS_ADDRESSES, NEAR, front, host_address},
+};
 
 /// Priorities before and behind those of other programs' forward and postrouting chains.
 pub(super) const FIRST: i32 = -500;
@@ -50,6 +53,13 @@ pub(super) fn set(elements: impl IntoIterator<Item = impl Display>) -> String {
     format!("{{ {} }}", elements.join(", "))
 }
 
+/// The match for packets from these interfaces, if there are any. nft cannot quote all names.
+pub(super) fn from_any<'a>(names: impl IntoIterator<Item = &'a String>) -> Option<String> {
+    let names = names.into_iter().filter(|name| !name.contains('"'));
+    let names: Vec<String> = names.map(|name| format!("\"{name}\"")).collect();
+    (!names.is_empty()).then(|| format!("iifname {}", set(names)))
+}
+
 /// What the rules of one family are made from.
 pub(super) struct Table {
     pub(super) pool: IpNet,
@@ -83,6 +93,15 @@ impl Table {
     /// The family's keyword and the front address.
     pub(super) fn words(&self) -> (&'static str, IpAddr) {
         (family(self.is_v4()), front(self.pools, self.is_v4()))
+    }
+
+    /// The agent's UDP ports. Beside Docker's swarm, gossip has the next port.
+    pub(super) fn own_ports(&self) -> BTreeSet<u16> {
+        self.gossip_port
+            .into_iter()
+            .flat_map(|port| [port, port.saturating_add(1)])
+            .chain([self.vxlan_port])
+            .collect()
     }
 
     /// The addresses behind the gateway, and `others`.
@@ -202,13 +221,7 @@ impl Table {
     /// come first, except where they would hide a client from its task, or leave a container one of the agent's ports.
     fn masquerading(&self) -> Vec<Chain> {
         let (ip, front) = self.words();
-        // Beside Docker's swarm, gossip has the next port.
-        let own_ports: BTreeSet<u16> = self
-            .gossip_port
-            .into_iter()
-            .flat_map(|port| [port, port.saturating_add(1)])
-            .chain([self.vxlan_port])
-            .collect();
+        let own_ports = self.own_ports();
         let host = host_address(self.pools, self.is_v4());
         // Docker only hides the host's loopback addresses.
         let hidden = if self.pools.docker_host == Some(host) {
@@ -220,13 +233,29 @@ impl Table {
         let first = vec![
             format!("{OWN} {ip} daddr {front} snat to {}", self.mesh_source()),
             format!("{OWN} {inward} {hidden} snat to {host}"),
+            format!("{RECEIVED} {ip} daddr {front} jump as_node"),
             format!("{inward} snat to {ip} saddr"),
+            format!("iifname \"{NEAR}\" jump to_strangers"),
             format!("udp sport {} iifname \"{NEAR}\" goto hide", set(&own_ports)),
+            format!(
+                "udp sport {} iifname \"{BRIDGE}\" oifname != \"{BRIDGE}\" goto hide",
+                set(&own_ports)
+            ),
         ];
         vec![
             ("hide", None, masquerade::rules(&own_ports)),
             ("before_snat", Some(hook("nat", "postrouting", 99)), first),
         ]
+    }
+
+    /// The containers on Docker's bridges that get the node's address at its published ports, like the host's own processes. Ours on
+    /// Docker's gateway need it for `from=`, and because their addresses repeat on every node. Docker's nftables backend would drop
+    /// the replies to the others.
+    pub(super) fn as_node(&self, docker: &DockerRules, has_docker_gateway: bool) -> Chain {
+        let mut bridges = docker.sealed.clone();
+        bridges.extend(has_docker_gateway.then(|| BRIDGE.to_owned()));
+        let rule = from_any(&bridges).map(|from| format!("{from} snat to {}", self.mesh_source()));
+        ("as_node", None, Vec::from_iter(rule))
     }
 
     /// Masquerades what nobody else has. If Docker does it, the administrator's exceptions hold; but it leaves out its own bridge, on

@@ -20,6 +20,20 @@ pub(super) fn rules(own_ports: &BTreeSet<u16>) -> Vec<String> {
     moved.chain(kept).chain(["masquerade".to_owned()]).collect()
 }
 
+/// The action that gives a packet a source port outside of `range`, if there is one.
+pub(super) fn outside_of(range: &RangeInclusive<u16>, own_ports: &BTreeSet<u16>) -> String {
+    let mut taken = own_ports.clone();
+    taken.extend([range.start(), range.end()]);
+    let free = gaps(&taken).into_iter();
+    match free
+        .filter(|gap| !range.contains(gap.start()))
+        .max_by_key(ExactSizeIterator::len)
+    {
+        Some(gap) => format!("masquerade to :{}-{}", gap.start(), gap.end()),
+        None => "drop".to_owned(),
+    }
+}
+
 /// The unprivileged ports between these.
 fn gaps(taken: &BTreeSet<u16>) -> Vec<RangeInclusive<u16>> {
     let taken = || taken.range(FIRST_UNPRIVILEGED..);
@@ -49,6 +63,15 @@ mod tests {
                 "masquerade",
             ]
         );
+    }
+
+    #[test]
+    fn another_port_is_neither_in_the_range_nor_the_agents() {
+        let action = |range| outside_of(&range, &BTreeSet::from([4789]));
+
+        assert_eq!(action(80..=80), "masquerade to :4790-65535");
+        assert_eq!(action(6000..=65_000), "masquerade to :1024-4788");
+        assert_eq!(action(1000..=65_535), "drop");
     }
 
     #[test]

@@ -15,7 +15,7 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_datapath::control::Action;
-use overlay_model::{Forwarded, TransitPools};
+use overlay_model::{Forwarded, PortKey, TransitPools};
 use serde_json::Value;
 
 use self::chains::{Chain, Table, family, hook};
@@ -38,11 +38,18 @@ const COMMENT: &str = "overlay:";
 /// pass, and a downgrade leaves this table as it leaves the gateway's `route_localnet`.
 const LOOPBACK: &str = "table ip overlay_loopback";
 
+/// Whether a table of any family is the agent's.
+pub(crate) fn is_own_table(name: &str) -> bool {
+    name == TABLE || LOOPBACK.rsplit(' ').next() == Some(name)
+}
+
 /// What our rules depend on among Docker's.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct DockerRules {
     /// The bridges for whose containers it may drop packets from other interfaces, before connection tracking.
     pub(super) bridges: BTreeSet<String>,
+    /// Those of its nftables backend, which has no place for an exception, if only containers are on them.
+    pub(super) sealed: BTreeSet<String>,
     /// The subnet that has the transit pool, if Docker masquerades it.
     pub(super) masqueraded: Option<IpNet>,
 }
@@ -104,6 +111,7 @@ impl Rules {
     /// The chains that follow the published ports and Docker's rules.
     fn changing(&self, table: &Table, forwarded: &Forwarded) -> Vec<Chain> {
         let mut chains = ports::chains(table, forwarded, &self.docker);
+        chains.push(table.as_node(&self.docker, forwarded.has_docker_gateway));
         chains.push(table.outside(&self.docker));
         chains
     }
@@ -170,6 +178,18 @@ pub(super) fn remove() -> Result<Vec<String>, RulesError> {
         removed.push(format!("nftables {LOOPBACK}"));
     }
     Ok(removed)
+}
+
+/// Leaves ports to whoever publishes them next, until an agent writes the tables again.
+pub(crate) fn release(ports: impl IntoIterator<Item = PortKey>) -> Result<(), RulesError> {
+    let insert = |key: PortKey| {
+        let family = family(key.address.is_ipv4());
+        format!(
+            "insert rule {family} {TABLE} published {}\n",
+            ports::released(&key)
+        )
+    };
+    nft::load(&ports.into_iter().map(insert).collect::<String>())
 }
 
 fn close_loopback() -> Result<(), RulesError> {

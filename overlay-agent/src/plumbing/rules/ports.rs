@@ -8,14 +8,15 @@ use overlay_datapath::bpf::{
     FRONT_IPV6,
     marks::{
         REASSEMBLE,
-        forwarded::{BESIDE_MESH, CLIENT, FIRST},
+        forwarded::{CLIENT, FIRST, TRACKED},
     },
 };
-use overlay_model::{BackendId, Forwarded, HostPort, PortKey};
+use overlay_model::{BackendId, Forwarded, HostPort, PortKey, Protocol};
 
 use super::{
     DockerRules,
-    chains::{Chain, RECEIVED, Table, WITHOUT_NAT, family, set},
+    chains::{Chain, RECEIVED, Table, WITHOUT_NAT, family, from_any, set},
+    masquerade,
 };
 
 pub(super) fn chains(table: &Table, forwarded: &Forwarded, docker: &DockerRules) -> Vec<Chain> {
@@ -47,37 +48,39 @@ pub(super) fn chains(table: &Table, forwarded: &Forwarded, docker: &DockerRules)
             .filter_map(|(key, port)| Some(format!("{} {front}", strangers(key, port)?))),
     );
     let (idle, open): (Vec<_>, Vec<_>) = of_host
-        .into_iter()
+        .iter()
+        .copied()
         .partition(|(_, port)| port.tasks.is_empty());
     published.extend(rules(idle.iter().map(|(key, _)| *key), "goto refuse"));
     // Docker only lets replies to its own containers pass if they come from the front address.
-    let bridges = docker.bridges.iter().filter(|name| !name.contains('"'));
-    let bridges: Vec<String> = bridges.map(|name| format!("\"{name}\"")).collect();
-    if !bridges.is_empty() {
-        let action = format!("iifname {} {front}", set(bridges));
+    if let Some(bridges) = from_any(&docker.bridges) {
+        let action = format!("{bridges} {front}");
         published.extend(rules(open.iter().map(|(key, _)| *key), &action));
     }
     published.extend(translations(&open));
 
     let refuse = ["meta l4proto tcp reject with tcp reset", "reject"].map(str::to_owned);
+    let to_strangers = (of_host.iter()).filter_map(|(key, port)| to_stranger(table, key, port));
     vec![
         ("refuse", None, refuse.into()),
         ("published", None, published),
-        ("to_gateway", None, to_gateway(table, forwarded)),
+        ("to_task", None, to_task(table, forwarded)),
+        ("to_gateway", None, to_gateway(table, &of_host)),
+        ("to_strangers", None, to_strangers.collect()),
     ]
 }
 
 /// The match for the clients that may not use a port.
 fn strangers(key: &PortKey, port: &HostPort) -> Option<String> {
+    let others = others(key, port, "saddr")?;
+    Some(format!("{} {} {RECEIVED}{others}", field(key), range(key)))
+}
+
+/// The match for their addresses, with a leading space. `None` if the port is open to all.
+fn others(key: &PortKey, port: &HostPort, field: &str) -> Option<String> {
     let clients = Some(port.clients.as_ref()?).filter(|it| !it.is_empty());
-    let others =
-        clients.map(|it| format!(" {} saddr != {}", family(key.address.is_ipv4()), set(it)));
-    Some(format!(
-        "{} {} {RECEIVED}{}",
-        field(key),
-        range(key),
-        others.unwrap_or_default()
-    ))
+    let ip = family(key.address.is_ipv4());
+    Some(clients.map_or_else(String::new, |it| format!(" {ip} {field} != {}", set(it))))
 }
 
 /// Ports with one task share a rule. A range that keeps its numbers needs no list of them.
@@ -129,30 +132,74 @@ fn translations(ports: &[(&PortKey, &HostPort)]) -> Vec<String> {
 }
 
 /// Tells the programs what connection tracking knows of a packet.
-fn to_gateway(table: &Table, forwarded: &Forwarded) -> Vec<String> {
+fn to_gateway(table: &Table, of_host: &[(&PortKey, &HostPort)]) -> Vec<String> {
     let (ip, front) = table.words();
     let mut rules = vec![
         format!("{WITHOUT_NAT} {RECEIVED} meta mark != {REASSEMBLE:#x} drop"),
         format!("{ip} daddr {front} goto true_destination"),
     ];
+    // The administrator's own translations are no clients of published ports, so policies apply to them.
+    let mut lists: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for (key, _) in of_host {
+        // nft before 1.1 lists a set that mixes these ports and ranges in a form that it cannot load.
+        let alone = key.is_range().then_some(key.port);
+        let list = lists.entry((at(key), key.protocol, alone)).or_default();
+        list.push(range(key));
+    }
+    rules.extend(lists.into_iter().map(|((at, protocol, _), ports)| {
+        let at = if at.is_empty() { at } else { format!("ct original {at}") };
+        let ports = if let [one] = &ports[..] { one.clone() } else { set(ports) };
+        format!(
+            "ct direction original ct status dnat ct protocol {protocol} {at}ct original proto-dst {ports} goto to_task"
+        )
+    }));
+    rules
+}
+
+fn to_task(table: &Table, forwarded: &Forwarded) -> Vec<String> {
+    let ip = table.words().0;
     // nft writes a priority as a class of traffic control.
     let priority = |value: u32| format!("meta priority set {:x}:{:x}", value >> 16, value & 0xffff);
-    for (is_beside_mesh, kind) in [(false, CLIENT), (true, CLIENT | BESIDE_MESH)] {
+    let rule = |(is_tracked, kind)| {
         let tasks: Vec<String> = (forwarded.tasks.iter())
             .filter(|(task, _)| {
-                task.is_ipv4() == table.is_v4()
-                    && forwarded.beside_mesh.contains(task) == is_beside_mesh
+                task.is_ipv4() == table.is_v4() && forwarded.tracked.contains(task) == is_tracked
             })
             .map(|(task, BackendId(number))| format!("{task} : {number:#x}"))
             .collect();
-        rules.extend((!tasks.is_empty()).then(|| {
+        (!tasks.is_empty()).then(|| {
             format!(
-                "ct direction original ct status dnat meta mark set {ip} daddr map {} {} ct status confirmed {}",
-                set(tasks), priority(kind | FIRST), priority(kind)
+                "meta mark set {ip} daddr map {} {} ct status confirmed {}",
+                set(tasks),
+                priority(kind | FIRST),
+                priority(kind)
             )
-        }));
-    }
-    rules
+        })
+    };
+    let kinds = [(false, CLIENT), (true, CLIENT | TRACKED)];
+    kinds.into_iter().filter_map(rule).collect()
+}
+
+/// The agent ends the connection of a client that `from=` no longer allows by removing its entry from connection tracking. If the
+/// task sends first, masquerading would keep its port, and so restore the connection.
+fn to_stranger(table: &Table, key: &PortKey, port: &HostPort) -> Option<String> {
+    let others = others(key, port, "daddr").filter(|_| key.port == port.target)?;
+    let action = masquerade::outside_of(&key.ports(), &table.own_ports());
+    let protocol = key.protocol;
+    let resumed = if protocol == Protocol::Tcp {
+        " tcp flags & (syn | ack) != syn"
+    } else {
+        ""
+    };
+    Some(format!(
+        "{protocol} sport {}{resumed}{others} {action}",
+        range(key)
+    ))
+}
+
+/// The rule that exempts a port from all others in the chain `published`.
+pub(super) fn released(key: &PortKey) -> String {
+    format!("{} {} accept", field(key), range(key))
 }
 
 /// One rule for each protocol and address.

@@ -124,7 +124,7 @@ pub fn decide(tables: &impl Tables, namespace: &Namespace, request: &Request) ->
         return Decision::Leave;
     }
     if namespace.flags & NAMESPACE_HOST != 0 {
-        return host(tables, namespace, request);
+        return host(tables, request);
     }
     if is_same(&request.address, &ENGINE_DNS) {
         return dns(tables, request);
@@ -192,9 +192,8 @@ fn container(tables: &impl Tables, namespace: &Namespace, request: &Request) -> 
     }
 }
 
-/// A container that connects to a published port of its own node. If it shares a network with the task, it is
-/// redirected to the task; if not, to the task's node, which publishes the same port. For tasks of this node in other
-/// networks, the packets are balanced instead.
+/// A container that connects to a published port of its own node. If it shares a network with the tasks, it is redirected to one
+/// of them, so that their policy sees the container. If not, its packets are balanced like those of a client from outside.
 #[inline(always)]
 fn to_published(
     tables: &impl Tables,
@@ -202,6 +201,60 @@ fn to_published(
     published: &Port,
     request: &Request,
 ) -> Decision {
+    let mut number = match choose_at_port(tables, published, request) {
+        Ok(number) => number,
+        Err(decision) => return decision,
+    };
+    for _ in 0..NAMESPACE_NETWORKS {
+        let Some(backend) = tables.backend(number) else {
+            break;
+        };
+        if is_in(namespace, backend.vni) {
+            return Decision::Redirect(Redirect {
+                address: backend.address,
+                port: published.target_of(request.port),
+                backend: number,
+                walk: Some(Walk::SocketPublished),
+            });
+        }
+        number = backend.next;
+    }
+    to_own_node(tables, published, request)
+}
+
+/// Containers of several nodes have the same transit address, and may all connect to their gateway or to 172.17.0.1. Only the
+/// node's own address as the destination lets the task's node tell their connections apart.
+#[inline(always)]
+fn to_own_node(tables: &impl Tables, published: &Port, request: &Request) -> Decision {
+    let address = tables.data_path(request.address.is_v4());
+    if published.flags & PORT_HOST != 0
+        || address.is_unspecified()
+        || is_same(&address, &request.address)
+        || !is_at_every_address(tables, request)
+        || published.flags & PORT_RESTRICTED != 0 && !admits(tables, published, request, &address)
+    {
+        return Decision::Leave;
+    }
+    to_node(address, request)
+}
+
+#[inline(always)]
+fn to_node(address: Address, request: &Request) -> Decision {
+    Decision::Redirect(Redirect {
+        address,
+        port: request.port,
+        backend: 0,
+        walk: Some(Walk::SocketPublished),
+    })
+}
+
+/// The number of a backend of a published port, or else what happens to the socket.
+#[inline(always)]
+fn choose_at_port(
+    tables: &impl Tables,
+    published: &Port,
+    request: &Request,
+) -> Result<u32, Decision> {
     let ring = if published.flags & PORT_HOST != 0 {
         published.here
     } else {
@@ -209,25 +262,12 @@ fn to_published(
     };
     // A UDP socket may outlast the time without a task.
     if ring.size == 0 && request.protocol == TCP {
-        return Decision::Refuse {
+        return Err(Decision::Refuse {
             service: published.service,
-        };
-    }
-    let Some(number) = tables.choose(ring, port_hash(tables, published, request)) else {
-        return Decision::Leave;
-    };
-    let Some(backend) = tables.backend(number) else {
-        return Decision::Leave;
-    };
-    if is_in(namespace, backend.vni) {
-        return Decision::Redirect(Redirect {
-            address: backend.address,
-            port: published.target_of(request.port),
-            backend: number,
-            walk: Some(Walk::SocketPublished),
         });
     }
-    to_node_of_task(tables, backend, request)
+    let hash = port_hash(tables, published, request);
+    tables.choose(ring, hash).ok_or(Decision::Leave)
 }
 
 /// The hash that chooses the backend of a published port. The client is this node, as other nodes see it.
@@ -239,25 +279,25 @@ fn port_hash(tables: &impl Tables, published: &Port, request: &Request) -> u32 {
     client_hash(&tables.data_path(request.address.is_v4()))
 }
 
-/// The task's node may choose another task, so the socket does not end with this one.
+/// For a host without a gateway. The task's node may choose another task, so the socket does not end with this one.
 #[inline(always)]
-fn to_node_of_task(tables: &impl Tables, backend: &Backend, request: &Request) -> Decision {
-    if backend.peer != 0
+fn to_node_of_task(tables: &impl Tables, published: &Port, request: &Request) -> Decision {
+    let number = match choose_at_port(tables, published, request) {
+        Ok(number) => number,
+        Err(decision) => return decision,
+    };
+    if let Some(backend) = tables.backend(number)
+        && backend.peer != 0
         && is_at_every_address(tables, request)
         && let Some(address) = tables.peer(backend.peer)
         && request.families.includes(&address)
     {
-        return Decision::Redirect(Redirect {
-            address,
-            port: request.port,
-            backend: 0,
-            walk: Some(Walk::SocketPublished),
-        });
+        return to_node(address, request);
     }
     Decision::Leave
 }
 
-/// If not, another program may have the port at the other node's address.
+/// If not, another program may have the port at another address.
 #[inline(never)]
 fn is_at_every_address(tables: &impl Tables, request: &Request) -> bool {
     let key = PortKey::single(
@@ -320,7 +360,7 @@ fn to_backend(tables: &impl Tables, vip: &Vip, request: &Request) -> Decision {
 /// The host's rules send its own packets to the gateway, but the kernel routes no reply to `::1`. Without a gateway, only other
 /// nodes can serve the host.
 #[inline(always)]
-fn host(tables: &impl Tables, namespace: &Namespace, request: &Request) -> Decision {
+fn host(tables: &impl Tables, request: &Request) -> Decision {
     let has_gateway = tables.has_gateway();
     let needs_help = if has_gateway {
         is_same(&request.address, &LOOPBACK_V6) && tables.is_own(&NODE_DNS_V6)
@@ -332,28 +372,34 @@ fn host(tables: &impl Tables, namespace: &Namespace, request: &Request) -> Decis
     }
     match published(tables, request) {
         None => Decision::Leave,
-        Some(_) if has_gateway => Decision::Redirect(Redirect {
-            address: FRONT_IPV6,
-            port: request.port,
-            backend: 0,
-            walk: Some(Walk::SocketPublished),
-        }),
-        Some(published) => to_published(tables, namespace, published, request),
+        Some(_) if has_gateway => to_node(FRONT_IPV6, request),
+        Some(published) => to_node_of_task(tables, published, request),
     }
 }
 
-/// Whether a container may use a published port of its node. Like at another node, its address is that of its own node.
+/// Whether a container may use a published port of its node. It has the node's data-path address, and the address of the node
+/// that it connects to. The check of packets must not admit more: they reach the task as from a client outside.
 #[inline(never)]
 fn is_allowed(tables: &impl Tables, published: &Port, request: &Request) -> bool {
     if published.flags & PORT_RESTRICTED == 0 {
         return true;
     }
+    let mut node = tables.data_path(true);
+    if node.is_unspecified() {
+        node = tables.data_path(false);
+    }
+    admits(tables, published, request, &node)
+        || tables.is_own(&request.address) && admits(tables, published, request, &request.address)
+}
+
+#[inline(never)]
+fn admits(tables: &impl Tables, published: &Port, request: &Request, client: &Address) -> bool {
     let mut key = published.key(request.address, request.protocol, request.port);
-    if tables.is_client(&key, request.address) {
+    if tables.is_client(&key, *client) {
         return true;
     }
     key.address = wildcard_for(&request.address);
-    tables.is_client(&key, request.address)
+    tables.is_client(&key, *client)
 }
 
 /// Not inlined: the verifier checks what follows once, and not for each entry that may be found.

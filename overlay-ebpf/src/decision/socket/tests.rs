@@ -106,7 +106,7 @@ fn world() -> World {
             vni: BLUE,
             peer,
             service: 1,
-            _reserved: 0,
+            next: 0,
         };
         world.backends.insert(number, backend);
     }
@@ -331,21 +331,31 @@ fn a_container_reaches_its_own_node_through_the_network_that_it_shares() {
 }
 
 #[test]
-fn a_container_of_another_network_reaches_the_tasks_node() {
-    let world = world();
+fn a_container_of_another_network_never_leaves_its_node() {
+    for hash in 0..2 {
+        let decided = |to| decide(&world(), &namespace(&[RED]), &request(to, PUBLISHED, hash));
 
-    let far = decide(&world, &namespace(&[RED]), &request(GATEWAY, PUBLISHED, 1));
-    let near = decide(&world, &namespace(&[RED]), &request(NODE, PUBLISHED, 0));
+        assert_eq!(decided(NODE), Decision::Leave);
+        assert_eq!(redirected(decided(GATEWAY)), (NODE, PUBLISHED));
+    }
+}
 
-    let node = Redirect {
-        address: PEER,
-        port: PUBLISHED,
-        backend: 0,
-        walk: Some(Walk::SocketPublished),
+#[test]
+fn a_container_reaches_the_task_through_its_second_network() {
+    const IN_RED: u32 = 3;
+    let mut world = world();
+    let second = Backend {
+        address: Address::from_v4([10, 2, 0, 7]),
+        vni: RED,
+        next: NEAR,
+        ..world.backends[&NEAR]
     };
-    assert_eq!(far, Decision::Redirect(node));
-    // The packets are balanced.
-    assert_eq!(near, Decision::Leave);
+    world.backends.insert(IN_RED, second);
+    world.backends.get_mut(&NEAR).unwrap().next = IN_RED;
+    let decided = |vni| decide(&world, &namespace(&[vni]), &request(NODE, PUBLISHED, 0));
+
+    assert_eq!(redirected(decided(RED)), (second.address, PORT));
+    assert_eq!(decided(RED + 1), Decision::Leave);
 }
 
 #[test]
@@ -458,9 +468,19 @@ fn a_container_uses_a_port_as_its_node() {
     );
 
     let key = PortKey::single(EVERY_IPV4, TCP, PUBLISHED);
-    world.clients.push((key, NODE));
-    let decided = decide(&world, &namespace(&[BLUE]), &request);
-    assert!(matches!(decided, Decision::Redirect(_)), "{decided:?}");
+    let at_gateway = Request {
+        address: GATEWAY,
+        ..request
+    };
+    world.clients.push((key, GATEWAY));
+    let decided = decide(&world, &namespace(&[BLUE]), &at_gateway);
+    assert_eq!(decided, Decision::Leave);
+
+    world.clients = vec![(key, NODE)];
+    for request in [request, at_gateway] {
+        let decided = decide(&world, &namespace(&[BLUE]), &request);
+        assert!(matches!(decided, Decision::Redirect(_)), "{decided:?}");
+    }
 }
 
 #[test]

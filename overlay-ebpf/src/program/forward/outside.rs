@@ -3,7 +3,7 @@
 use overlay_common::{
     address::Address,
     flow::SNAT_IPV4,
-    interface::Interface,
+    interface::{INTERFACE_DOCKER_GATEWAY, Interface},
     network::{NETWORK_INTERNAL, Network},
     node::{Node, gateway_address},
     reason::Reason,
@@ -17,7 +17,11 @@ use overlay_ebpf::{
         socket::{is_loopback, is_same},
         verdict::Verdict,
     },
-    packet::{header::PROTOCOL_TCP, side::Side, transport::Icmp},
+    packet::{
+        header::{PROTOCOL_ICMP, PROTOCOL_TCP},
+        side::Side,
+        transport::Icmp,
+    },
 };
 
 use crate::{
@@ -51,7 +55,7 @@ pub(in crate::program) fn send(
         return Err(Reason::NoRoute);
     }
     let network = map::network::get(interface.vni).ok_or(Reason::NoRoute)?;
-    may_leave(frame, network, packet)?;
+    may_leave(frame, interface, network, packet)?;
     let (own, transit) = if packet.is_v4 {
         (&interface.ipv4, &interface.transit_ipv4)
     } else {
@@ -135,11 +139,19 @@ fn is_for_dns_namespace(frame: &TcFrame, node: &Node, packet: &Packet) -> bool {
 }
 
 #[inline(always)]
-fn may_leave(frame: &TcFrame, network: &Network, packet: &Packet) -> Result<(), Reason> {
+fn may_leave(
+    frame: &TcFrame,
+    interface: &Interface,
+    network: &Network,
+    packet: &Packet,
+) -> Result<(), Reason> {
     if outbound::asks_dns(frame, packet) {
         return Ok(());
     }
-    if network.flags & NETWORK_INTERNAL != 0 {
+    // On Docker's driver, the gateway of a network answers ping, and nothing else.
+    let is_elsewhere = interface.flags & INTERFACE_DOCKER_GATEWAY != 0
+        && !(packet.protocol == PROTOCOL_ICMP && gateway::is_of(interface, &packet.destination));
+    if network.flags & NETWORK_INTERNAL != 0 || is_elsewhere {
         return Err(Reason::Internal);
     }
     // Clouds have services at link-local IPv4 addresses. IPv6 has them on every link, and never routes them.

@@ -87,6 +87,8 @@ pub(crate) fn decide<const IS_DNS: bool>(
         if IS_DNS || !map::transit::is_entry(&packet.destination) {
             return Err(Reason::UnusedTransitAddress);
         }
+        let source = slots.source.set(outbound::source(frame, packet.is_v4)?);
+        host::check_container(frame, source, &mut slots.parsed)?;
         return host::from_client(frame, packet, &mut slots.transport);
     };
     let endpoint = map::endpoint::get(container).ok_or(Reason::UnusedTransitAddress)?;

@@ -7,7 +7,7 @@ use overlay_common::{
     endpoint::{ENDPOINT_PASSES_HOST_END, Endpoint, EndpointKey},
     flow::{FLOW_NO_NAT, FLOW_REVERSE, FlowKey},
     interface::INTERFACE_POLICY,
-    marks::forwarded::{BESIDE_MESH, CLIENT, FIRST},
+    marks::forwarded::{CLIENT, FIRST, TRACKED},
 };
 
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
 /// Whether the host's rules have translated the packet.
 #[inline(always)]
 pub(in crate::program) fn is_from_client(frame: &TcFrame) -> bool {
-    frame.0.priority() & !(FIRST | BESIDE_MESH) == CLIENT
+    frame.0.priority() & !(FIRST | TRACKED) == CLIENT
 }
 
 /// At the first packet of a connection, counts it, and removes an earlier one with its ports, which would take its replies.
@@ -34,7 +34,7 @@ pub(in crate::program) fn open(frame: &TcFrame, task: &EndpointKey, slot: &mut S
     if let Some(backend) = map::service::backend(frame.0.mark()) {
         count_outcome(backend.service, frame.0.mark(), Outcome::Opened);
     }
-    if frame.0.priority() & BESIDE_MESH == 0
+    if frame.0.priority() & TRACKED == 0
         && let Ok(parsed) = parse::packet(frame, task.vni, slot)
     {
         parsed.key = FlowKey {
@@ -53,7 +53,7 @@ pub(in crate::program) fn needs_entries(
     vni: u32,
     task: &Endpoint,
 ) -> bool {
-    frame.0.priority() & BESIDE_MESH != 0
+    frame.0.priority() & TRACKED != 0
         || task.flags & ENDPOINT_PASSES_HOST_END != 0
             && map::interface::has(task.ifindex, INTERFACE_POLICY)
         || map::route::get(&EndpointKey::new(vni, *client)).is_some()

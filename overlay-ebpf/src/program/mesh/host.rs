@@ -31,6 +31,7 @@ use overlay_ebpf::{
     },
 };
 
+use super::port;
 use crate::{
     context,
     map::{
@@ -44,7 +45,7 @@ use crate::{
         conntrack::{self, Direction},
         nat::{Translation, rewrite, transit},
         origin::Origin,
-        parse::Parsed,
+        parse::{self, Parsed},
         respond,
     },
 };
@@ -98,17 +99,39 @@ pub(in crate::program) fn has_forwarded(frame: &TcFrame) -> bool {
         && map::node::get().is_some_and(|node| node.gateway_far == frame.0.ifindex())
 }
 
-/// Whether a client is a process of the entry node.
+/// Whether a client is a process of the entry node, or one of its containers that has got the node's address.
 #[inline(never)]
 pub(super) fn is_own_client(origin: &Origin, client: &Address) -> bool {
-    let node = if origin.is_through_host {
-        data_path()
-    } else if let Some(peer) = map::peer::get(origin.peer) {
-        peer.remote
-    } else {
-        return false;
-    };
-    is_same(client, &mesh_source(&node, client.is_v4()))
+    if origin.is_through_host {
+        return is_this_node(client);
+    }
+    map::peer::get(origin.peer)
+        .is_some_and(|peer| is_same(client, &mesh_source(&peer.remote, client.is_v4())))
+}
+
+#[inline(never)]
+pub(super) fn is_this_node(client: &Address) -> bool {
+    is_same(client, &mesh_source(&data_path(), client.is_v4()))
+}
+
+/// Fails if the host forwards a container with the node's address to a port that is not open to the node. Behind the gateway, the
+/// packet looks like one of the host's own processes, which would still reach the node's tasks.
+#[inline(never)]
+pub(in crate::program) fn check_container(
+    frame: &TcFrame,
+    source: &Address,
+    slot: &mut Slot<Parsed>,
+) -> Result<(), Reason> {
+    if frame.0.was_received()
+        && is_this_node(source)
+        && let Ok(parsed) = parse::packet(frame, SCOPE_HOST, slot)
+        && parsed.transport.has_ports()
+        && !parsed.lacks_ports
+        && let Some(port) = port::of_packet(&parsed.key)
+    {
+        return port::check_client(port, &parsed.key);
+    }
+    Ok(())
 }
 
 /// This node's address in the underlay.

@@ -9,6 +9,7 @@ use overlay_common::{
 use overlay_ebpf::packet::copy::copy;
 use zerocopy::FromZeros;
 
+use super::host;
 use crate::{
     map,
     program::nat::{Frontend, gateway},
@@ -94,21 +95,23 @@ pub(in crate::program) fn check_client(port: &Port, key: &FlowKey) -> Result<(),
     }
 }
 
-/// A container of this node counts as the node's address, which it also has when it connects to another node.
+/// The containers and processes of this node have its data-path address, and the address of the node that they connect to.
 #[inline(never)]
 fn is_allowed(port: &Port, key: &FlowKey) -> bool {
-    let (address, mut client) = (key.destination, key.source);
-    if map::transit::endpoint_of(&client).is_some() {
-        client = if gateway::is_of_host(&address) {
-            super::host::data_path()
-        } else {
-            address
-        };
+    if map::transit::endpoint_of(&key.source).is_none() && !host::is_this_node(&key.source) {
+        return admits(port, key, &key.source);
     }
-    let mut port = port.key(wildcard_for(&address), key.protocol(), key.destination_port);
-    if map::service::is_client(&port, client) {
+    admits(port, key, &host::data_path())
+        || !gateway::is_of_host(&key.destination) && admits(port, key, &key.destination)
+}
+
+#[inline(never)]
+fn admits(port: &Port, key: &FlowKey, client: &Address) -> bool {
+    let every = wildcard_for(&key.destination);
+    let mut port = port.key(every, key.protocol(), key.destination_port);
+    if map::service::is_client(&port, *client) {
         return true;
     }
-    port.address = address;
-    map::service::is_client(&port, client)
+    port.address = key.destination;
+    map::service::is_client(&port, *client)
 }

@@ -1,6 +1,7 @@
 //! Finds or selects the task for a client's packet, and tracks the connection.
 
 use overlay_common::{
+    address::Address,
     endpoint::EndpointKey,
     flow::{
         FLOW_ENCRYPTED, FLOW_REASSIGNED, FLOW_THROUGH_ENTRY_NODE, FLOW_THROUGH_HOST, Flow, FlowKey,
@@ -169,7 +170,9 @@ fn open_local(
     if !published.task.is_unspecified() {
         forwarded::take_over(&translation.reverse_key);
     }
-    if !ports::allocate(key, flow, &mut translation.reverse_key) {
+    if !ports::allocate(key, flow, &mut translation.reverse_key)
+        && !allocate_at_own_address(origin, key, flow, translation)
+    {
         return Err(Reason::NoBackend);
     }
     let reply_peer = reply_peer(origin, key, published, flow);
@@ -179,6 +182,28 @@ fn open_local(
         count_outcome(flow.service, flow.backend, Outcome::Opened);
     }
     Ok(())
+}
+
+/// The processes of all nodes share the ports of the task's gateway. If those are in use, a client keeps its node's address.
+#[inline(never)]
+fn allocate_at_own_address(
+    origin: &Origin,
+    key: &FlowKey,
+    flow: &mut Flow,
+    translation: &mut Translation,
+) -> bool {
+    if !host::is_own_client(origin, &key.source) || is_in_network(flow.vni, &key.source) {
+        return false;
+    }
+    copy(&key.source, &mut flow.client_address);
+    flow.client_port = key.source_port;
+    translation.load(flow, key);
+    ports::allocate(key, flow, &mut translation.reverse_key)
+}
+
+#[inline(never)]
+fn is_in_network(vni: u32, client: &Address) -> bool {
+    map::route::get(&EndpointKey::new(vni, *client)).is_some()
 }
 
 /// A client needs SNAT if its address is in a subnet of the task's network: the task would look for the client there. The processes
@@ -199,7 +224,7 @@ fn choose_client_address(origin: &Origin, key: &FlowKey, flow: &mut Flow) -> Res
             return Ok(());
         }
     }
-    if map::route::get(&EndpointKey::new(flow.vni, key.source)).is_some() {
+    if is_in_network(flow.vni, &key.source) {
         flow.client_address = if key.source.is_v4() {
             SNAT_IPV4
         } else {

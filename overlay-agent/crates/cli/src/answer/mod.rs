@@ -237,6 +237,10 @@ fn filtered<R: output::Row + Filtered>(
 }
 
 /// An agent that is not running is reported as a failed check.
+/// Docker's routing mesh comes behind the agent's rules, which stay while the agent is down.
+const LEFT_PORTS: &str = "Until then, it keeps the ports that it has published, also those of removed services. To leave all of them to Docker, \
+                          run `nft flush chain ip overlay published; nft flush chain ip6 overlay published`";
+
 async fn doctor(
     client: &Client,
     all_nodes: bool,
@@ -250,7 +254,7 @@ async fn doctor(
             name: "agent".to_owned(),
             verdict: CheckVerdict::Fail,
             detail: error.to_string(),
-            remedy: error.help(),
+            remedy: error.help().map(|start| format!("{start}. {LEFT_PORTS}")),
         }],
         Err(error) => return Err(error.into()),
     };

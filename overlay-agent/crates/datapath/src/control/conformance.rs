@@ -76,6 +76,7 @@ pub(super) fn rows() -> Vec<Row> {
         is_unchecked: last != 5,
         has_policy: last == 5,
         has_shortcut: last == 5,
+        has_docker_gateway: last != 5,
     };
     let node = NodeEntry {
         may_redirect: true,
@@ -113,6 +114,7 @@ pub(super) fn rows() -> Vec<Row> {
         place: place(1, "10.1.0.200"),
         peer,
         service: 4,
+        next: peer.map(|peer| BackendId(peer.0)),
     };
     let vip = |first| VipEntry {
         ring: RingSpan { first, size: 31 },

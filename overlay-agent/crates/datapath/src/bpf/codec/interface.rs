@@ -1,7 +1,8 @@
 //! `INTERFACE`: the source addresses that each container of this node may use.
 
 use overlay_common::interface::{
-    INTERFACE_ENCRYPTED, INTERFACE_POLICY, INTERFACE_SHORTCUT, INTERFACE_UNCHECKED, Interface,
+    INTERFACE_DOCKER_GATEWAY, INTERFACE_ENCRYPTED, INTERFACE_POLICY, INTERFACE_SHORTCUT,
+    INTERFACE_UNCHECKED, Interface,
 };
 use overlay_model::{InterfaceEntry, MacAddress};
 
@@ -21,7 +22,8 @@ impl Codec for InterfaceEntry {
             flags: flag(self.is_encrypted, INTERFACE_ENCRYPTED)
                 | flag(self.is_unchecked, INTERFACE_UNCHECKED)
                 | flag(self.has_policy, INTERFACE_POLICY)
-                | flag(self.has_shortcut, INTERFACE_SHORTCUT),
+                | flag(self.has_shortcut, INTERFACE_SHORTCUT)
+                | flag(self.has_docker_gateway, INTERFACE_DOCKER_GATEWAY),
             gateway_ipv4: self.gateway.map_or([0; 4], |gateway| gateway.octets()),
         }
     }
@@ -39,6 +41,7 @@ impl Codec for InterfaceEntry {
             is_unchecked: value.flags & INTERFACE_UNCHECKED != 0,
             has_policy: value.flags & INTERFACE_POLICY != 0,
             has_shortcut: value.flags & INTERFACE_SHORTCUT != 0,
+            has_docker_gateway: value.flags & INTERFACE_DOCKER_GATEWAY != 0,
         })
     }
 }

@@ -12,8 +12,8 @@ use overlay_common::{
     },
 };
 use overlay_model::{
-    BackendEntry, ClientKey, PeerId, Place, PortEntry, PortKey, PortPrefix, Protocol, RangeEntry,
-    RingSpan, VipEntry, Vni,
+    BackendEntry, BackendId, ClientKey, PeerId, Place, PortEntry, PortKey, PortPrefix, Protocol,
+    RangeEntry, RingSpan, VipEntry, Vni,
 };
 
 use super::{
@@ -195,7 +195,7 @@ impl Codec for BackendEntry {
             vni: self.place.vni.into(),
             peer: self.peer.map_or(0, |peer| peer.0),
             service: self.service,
-            _reserved: 0,
+            next: self.next.map_or(0, |next| next.0),
         }
     }
 
@@ -204,6 +204,7 @@ impl Codec for BackendEntry {
             place: Place::decode(EndpointKey::new(value.vni, value.address))?,
             peer: (value.peer != 0).then_some(PeerId(value.peer)),
             service: value.service,
+            next: (value.next != 0).then_some(BackendId(value.next)),
         })
     }
 }

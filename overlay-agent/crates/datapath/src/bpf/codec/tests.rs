@@ -111,7 +111,7 @@ proptest! {
         is_encrypted: bool,
         is_unchecked: bool,
         has_policy: bool,
-        has_shortcut: bool,
+        (has_shortcut, has_docker_gateway) in any::<(bool, bool)>(),
     ) {
         survives(InterfaceEntry {
             gateway: Some([10, 2, 0, 1].into()),
@@ -125,6 +125,7 @@ proptest! {
             is_unchecked,
             has_policy,
             has_shortcut,
+            has_docker_gateway,
         })?;
     }
 
@@ -146,7 +147,8 @@ proptest! {
     ) {
         let peer = peer.map(PeerId);
         survives(BackendId(backend))?;
-        survives(BackendEntry { place: Place { vni, address }, peer, service })?;
+        let next = peer.map(|_| BackendId(backend));
+        survives(BackendEntry { place: Place { vni, address }, peer, service, next })?;
         for is_by_client in [false, true] {
             survives(VipEntry { ring: RingSpan { first, size }, service, is_by_client })?;
         }

@@ -129,6 +129,7 @@ pub(super) struct Step<'a> {
     pub(super) wanted: &'a Balanced,
     pub(super) peers: &'a BTreeMap<IpAddr, PeerId>,
     pub(super) awaited: Option<&'a BTreeSet<IpAddr>>,
+    pub(super) has_docker_proxy: bool,
     pub(super) regions: &'a mut Regions,
     pub(super) numbers: &'a mut Numbers,
 }
@@ -140,7 +141,7 @@ impl Step<'_> {
         let mut after = Installed {
             number: self.number,
             vips: self.wanted.vips.clone(),
-            ports: self.wanted.ports.iter().flat_map(port_keys).collect(),
+            ports: self.ports(),
             clients: clients(self.wanted),
             rings: BTreeMap::new(),
             backends,
@@ -155,6 +156,21 @@ impl Step<'_> {
             }
         }
         after
+    }
+
+    /// IPv6 clients that no task could answer are left to docker-proxy, unless that would take them past `from=` or encryption.
+    fn ports(&self) -> BTreeSet<PortKey> {
+        let wanted = self.wanted;
+        let may_be_proxied = self.has_docker_proxy
+            && wanted.is_open_to_docker
+            && !wanted.is_encrypted
+            && wanted.tasks.keys().all(|place| place.address.is_ipv4());
+        let keys = |port: &PublishedPort| {
+            let is_proxied =
+                may_be_proxied && port.from.is_empty() && wanted.dockers.contains(port);
+            port_keys(port).filter(move |key| key.address.is_ipv4() || !is_proxied)
+        };
+        wanted.ports.iter().flat_map(keys).collect()
     }
 
     fn backends(&mut self, before: &Installed) -> BTreeMap<Place, Backend> {
@@ -328,6 +344,7 @@ impl Installed {
     }
 
     fn backend_rows(&self, peers: &BTreeMap<IpAddr, PeerId>) -> Vec<Row> {
+        let successors = self.successors();
         let row = |(place, backend): (&Place, &Backend)| {
             let peer = match backend.node {
                 Some(node) => Some(*peers.get(&node)?),
@@ -337,10 +354,33 @@ impl Installed {
                 place: *place,
                 peer,
                 service: self.number,
+                next: successors.get(place).copied(),
             };
             Some(Row::Backend(backend.id, entry))
         };
         self.backends.iter().filter_map(row).collect()
+    }
+
+    /// Leads from each open backend to one of the same node and family in the next network, and from the last network to the
+    /// first. A published port has a ring in one network only, and containers may be on another.
+    fn successors(&self) -> BTreeMap<Place, BackendId> {
+        type Networks = BTreeMap<Vni, Vec<(Place, BackendId)>>;
+        let mut nodes: BTreeMap<(Option<IpAddr>, bool), Networks> = BTreeMap::new();
+        for (place, backend) in &self.backends {
+            if backend.is_open && !self.ports.is_empty() {
+                let networks = nodes.entry((backend.node, place.address.is_ipv4()));
+                let network = networks.or_default().entry(place.vni).or_default();
+                network.push((*place, backend.id));
+            }
+        }
+        let mut successors = BTreeMap::new();
+        for networks in nodes.values().filter(|networks| networks.len() > 1) {
+            for (own, next) in networks.values().zip(networks.values().cycle().skip(1)) {
+                let pairs = own.iter().zip(next.iter().cycle());
+                successors.extend(pairs.map(|((place, _), (_, id))| (*place, *id)));
+            }
+        }
+        successors
     }
 
     fn vip_rows(&self, is_by_client: bool) -> impl Iterator<Item = Row> + '_ {
@@ -390,6 +430,7 @@ impl Installed {
         let ports = wanted.ports.iter();
         ports
             .flat_map(|port| port_keys(port).map(move |key| row(port, key)))
+            .filter(|(key, _)| self.ports.contains(key))
             .collect()
     }
 

@@ -34,6 +34,8 @@ pub struct Balancer {
     /// The nodes whose tasks stay although only an earlier agent knew them; `None`: all.
     awaited: Option<BTreeSet<IpAddr>>,
     first_backend: u32,
+    /// Whether docker-proxy serves the IPv6 clients of Docker's routing mesh.
+    has_docker_proxy: bool,
 }
 
 /// The entries that change with a service.
@@ -65,6 +67,7 @@ impl Balancer {
             earlier: None,
             awaited: None,
             first_backend,
+            has_docker_proxy: false,
         }
     }
 
@@ -76,6 +79,15 @@ impl Balancer {
                 None => self.wanted.remove(id),
             };
         }
+    }
+
+    /// Returns the services that may change.
+    pub fn set_docker_proxy(&mut self, is_there: bool) -> Vec<ServiceId> {
+        if std::mem::replace(&mut self.has_docker_proxy, is_there) == is_there {
+            return Vec::new();
+        }
+        let of_docker = self.wanted.iter().filter(|(_, it)| !it.dockers.is_empty());
+        of_docker.map(|(id, _)| *id).collect()
     }
 
     /// The ports whose new clients are left to Docker's routing mesh.
@@ -173,6 +185,7 @@ impl Balancer {
             wanted,
             peers,
             awaited: self.awaited.as_ref(),
+            has_docker_proxy: self.has_docker_proxy,
             regions: &mut self.regions,
             numbers: &mut self.numbers,
         };

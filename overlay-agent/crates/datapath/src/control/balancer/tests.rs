@@ -4,7 +4,9 @@ use std::{
     time::Instant,
 };
 
-use overlay_model::{BackendId, Place, PortKey, Protocol, PublishMode, RingSpan, Task, Vni};
+use overlay_model::{
+    BackendEntry, BackendId, Place, PortKey, Protocol, PublishMode, RingSpan, Task, Vni,
+};
 use proptest::prelude::*;
 
 use super::*;
@@ -498,4 +500,78 @@ fn few_clients_move_between_the_other_tasks_when_one_is_added() {
         let moved = slots.filter(|(was, is)| was != is && **is <= count).count();
         assert!(moved * 100 <= 3 * after.len(), "{moved} with {count} tasks");
     }
+}
+
+/// A service of Docker Swarm with one port of the routing mesh.
+fn published(tasks: &[(&str, Task)]) -> Balanced {
+    let ports = BTreeSet::from([testing::port(PublishMode::Ingress)]);
+    Balanced {
+        dockers: ports.clone(),
+        ports,
+        port_network: Some(vni(1)),
+        is_open_to_docker: true,
+        ..balanced(tasks)
+    }
+}
+
+#[test]
+fn a_backend_behind_a_port_leads_to_one_of_its_node_in_the_next_network() {
+    let mut wanted = published(&[("10.0.0.5", task(0, 1)), ("10.0.0.6", task(2, 2))]);
+    for (address, task) in [
+        ("10.1.0.4", closed(task(0, 3))),
+        ("10.1.0.5", task(2, 4)),
+        ("10.1.0.6", task(0, 5)),
+    ] {
+        let (vni, address) = (vni(2), ip(address));
+        wanted.tasks.insert(Place { vni, address }, task);
+    }
+    let mut world = World::new();
+
+    world.want(service(1), Some(wanted));
+
+    let backends = &world.tables.backends;
+    let pair = |it: &BackendEntry| {
+        let next = backends[&it.next?].place.address;
+        Some(format!("{} {next}", it.place.address))
+    };
+    let pairs: Vec<String> = backends.values().filter_map(pair).collect();
+    assert_eq!(
+        pairs,
+        [
+            "10.0.0.5 10.1.0.6",
+            "10.0.0.6 10.1.0.5",
+            "10.1.0.5 10.0.0.6",
+            "10.1.0.6 10.0.0.5"
+        ]
+    );
+}
+
+#[test]
+fn ipv6_clients_are_left_to_dockers_proxy_unless_that_loses_something() {
+    let usual = published(&[("10.0.0.5", task(0, 1))]);
+    let has_ipv6 = |has_proxy, change: fn(&mut Balanced)| {
+        let (mut world, mut wanted) = (World::new(), usual.clone());
+        change(&mut wanted);
+        world.want(service(1), Some(wanted.clone()));
+        world.balancer.set_docker_proxy(has_proxy);
+        world.want(service(1), Some(wanted));
+        let ports = &world.tables.ports;
+        assert!(ports.keys().any(|key| key.address.is_ipv4()));
+        ports.keys().any(|key| key.address.is_ipv6())
+    };
+
+    assert!(!has_ipv6(true, |_| {}));
+    assert!(has_ipv6(false, |_| {}));
+    assert!(has_ipv6(true, |it| it.dockers.clear()));
+    assert!(has_ipv6(true, |it| it.is_encrypted = true));
+    assert!(has_ipv6(true, |it| it.is_open_to_docker = false));
+    assert!(has_ipv6(true, |it| {
+        it.tasks.insert(place("fd00::5"), task(0, 1));
+    }));
+    assert!(has_ipv6(true, |it| {
+        let mut port = it.ports.pop_first().unwrap();
+        port.from = ["192.0.2.0/24".parse().unwrap()].into();
+        it.ports.insert(port);
+        it.dockers.clone_from(&it.ports);
+    }));
 }

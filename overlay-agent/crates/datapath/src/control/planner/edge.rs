@@ -8,8 +8,8 @@ use std::{
 use ipnet::IpNet;
 use overlay_common::flow::{FRONT_IPV4, FRONT_IPV6};
 use overlay_model::{
-    BackendEntry, BackendId, Forwarded, HostPort, Network, PortEntry, PortKey, Protocol, RingSpan,
-    SLOTS, TransitPools,
+    BackendEntry, BackendId, Forwarded, HostPort, InterfaceEntry, Network, PortEntry, PortKey,
+    Protocol, RingSpan, SLOTS, TransitPools,
 };
 
 use crate::control::Tables;
@@ -42,7 +42,10 @@ pub fn forwarded(tables: &Tables) -> Forwarded {
     for key in tables.clients.keys() {
         clients.entry(key.port).or_default().push(key.clients);
     }
-    let mut forwarded = Forwarded::default();
+    let mut forwarded = Forwarded {
+        has_docker_gateway: tables.interfaces.values().any(|it| it.has_docker_gateway),
+        ..Forwarded::default()
+    };
     let mut targets: BTreeMap<u32, Targets> = BTreeMap::new();
     for (key, entry) in tables.ports.iter() {
         // Only the programs can remove the lists of addresses from SCTP.
@@ -83,6 +86,9 @@ fn add_tasks(forwarded: &mut Forwarded, tables: &Tables, of_services: &BTreeMap<
         };
         if !host.is_empty() {
             forwarded.tasks.entry(address).or_insert(*id);
+            if interface(tables, task).is_some_and(|it| it.has_docker_gateway) {
+                forwarded.tracked.insert(address);
+            }
         }
         let [all_mesh, all_host] = of_tasks.entry(address).or_default();
         all_mesh.extend(mesh);
@@ -92,7 +98,7 @@ fn add_tasks(forwarded: &mut Forwarded, tables: &Tables, of_services: &BTreeMap<
         mesh.iter()
             .any(|one| host.iter().any(|other| one.overlaps(other)))
     });
-    forwarded.beside_mesh = of_tasks.into_keys().collect();
+    forwarded.tracked.extend(of_tasks.into_keys());
 }
 
 fn choices(tables: &Tables, port: &PortEntry) -> Vec<IpAddr> {
@@ -117,13 +123,18 @@ fn choices(tables: &Tables, port: &PortEntry) -> Vec<IpAddr> {
     numbers.into_iter().filter_map(address).collect()
 }
 
-/// The transit address of a task of this node.
-fn transit(tables: &Tables, task: &BackendEntry) -> Option<IpAddr> {
+/// That of a task of this node.
+fn interface<'a>(tables: &'a Tables, task: &BackendEntry) -> Option<&'a InterfaceEntry> {
     let endpoint = task
         .peer
         .is_none()
         .then(|| tables.endpoints.get(&task.place))??;
-    let interface = tables.interfaces.get(&endpoint.ifindex)?;
+    tables.interfaces.get(&endpoint.ifindex)
+}
+
+/// The transit address of a task of this node.
+fn transit(tables: &Tables, task: &BackendEntry) -> Option<IpAddr> {
+    let interface = interface(tables, task)?;
     match task.place.address {
         IpAddr::V4(_) => interface.transit_ipv4,
         IpAddr::V6(_) => interface.transit_ipv6,

@@ -30,6 +30,7 @@ pub fn interface_row(attachment: &Attachment, pools: TransitPools) -> Row {
         gateway: None,
         has_policy: false,
         has_shortcut: false,
+        has_docker_gateway: attachment.has_docker_gateway(),
     };
     Row::Interface(attachment.host_ifindex, entry)
 }
@@ -149,6 +150,7 @@ fn backends(attachment: &Attachment) -> impl Iterator<Item = Row> + '_ {
         let entry = BackendEntry {
             place: Place { vni, address },
             peer: None,
+            next: None,
             service: service_number(attachment),
         };
         Row::Backend(backend_id(attachment, address), entry)

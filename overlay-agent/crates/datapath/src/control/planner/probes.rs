@@ -57,6 +57,7 @@ impl ProbeEndpoint {
             gateway: None,
             has_policy: false,
             has_shortcut: false,
+            has_docker_gateway: false,
         };
         let endpoint = EndpointEntry {
             ifindex: self.ifindex,

@@ -10,7 +10,7 @@ use std::{
 
 use overlay_model::{
     Attachment, Balance, Balanced, Claim, ClusterService, ClusterView, NodeId, Place, PublishMode,
-    PublishedPort, ServiceChange, ServiceId, Task, TaskState, Vni,
+    PublishedPort, ServiceChange, ServiceId, Task, TaskState, Vni, policy,
 };
 
 use super::{
@@ -18,6 +18,7 @@ use super::{
     former_vips::FormerVips,
     serving::{Serving, States},
 };
+use crate::control::policy::Subject;
 
 /// What is known of tasks, besides the claims themselves.
 #[derive(Clone, Debug, Default)]
@@ -212,6 +213,7 @@ impl Cluster {
             ports: BTreeSet::new(),
             yielded: BTreeSet::new(),
             dockers: BTreeSet::new(),
+            is_open_to_docker: !self.has_rules(service),
             port_network: serving.port_network(&own_states),
             is_direct_return: service.direct_return,
             // All nodes must agree on this, whichever network each of them uses.
@@ -235,8 +237,11 @@ impl Cluster {
             return None;
         }
         let has_vip = |vni| balanced.vips.iter().any(|vip| vip.vni == vni);
+        // This node's containers reach its ports through any network that they share with the tasks.
         let is_published = |vni| {
-            !balanced.ports.is_empty() && (port_networks.contains(&vni) || left.contains(&vni))
+            let is_shared = self.present.contains(&vni) && service.networks.contains_key(&vni);
+            !balanced.ports.is_empty()
+                && (is_shared || port_networks.contains(&vni) || left.contains(&vni))
         };
         let all = |worst| {
             let others = self.services.others.of(id);
@@ -274,6 +279,12 @@ impl Cluster {
         balanced.dockers = dockers.cloned().collect();
         balanced.tasks = tasks;
         Some(balanced)
+    }
+
+    fn has_rules(&self, service: &ClusterService) -> bool {
+        let mut networks = (service.networks.keys()).filter_map(|vni| self.view.networks.get(vni));
+        policy::is_in_labels(&service.labels)
+            || networks.any(|network| Subject::of_network(network).has_lists())
     }
 
     /// Virtual addresses of networks that exist here.
@@ -366,6 +377,10 @@ impl Cluster {
         if self.ingress() != ingress_of(before) {
             self.touch_all();
         }
+        let reconfigured = self.view.networks.iter().filter(|(vni, network)| {
+            (before.networks.get(vni)).is_some_and(|it| it.options != network.options)
+        });
+        self.touch_networks(&reconfigured.map(|(vni, _)| *vni).collect());
         let losers = self.services.former.apply(before, &self.view);
         self.services.touched.extend(losers);
         let (was, is) = (&before.services, &self.view.services);

@@ -44,6 +44,14 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.write_services(services)
     }
 
+    /// Sets whether docker-proxy serves the IPv6 clients of Docker's routing mesh.
+    pub fn set_docker_proxy(&mut self, is_there: bool) -> Result<usize, OperationError> {
+        match self.balancer.set_docker_proxy(is_there) {
+            services if services.is_empty() => Ok(0),
+            services => self.write_services(services),
+        }
+    }
+
     /// The backends that were removed since the last call.
     pub fn take_removed_backends(&mut self) -> Vec<Ended> {
         std::mem::take(&mut self.ended)
