@@ -5,13 +5,13 @@ use overlay_kernel::netlink::{Error, Feature, Link, Socket, disable_feature, fea
 use overlay_model::chain;
 use tracing::{debug, info};
 
-use super::is_our_name;
+use super::underlay::host_links;
 
 const FEATURE: &str = "rx-lro";
 
 /// The host's interfaces that have it on.
 pub(crate) fn interfaces() -> Result<Vec<Link>, Error> {
-    let mut links = Socket::open()?.links_named(|name| !is_our_name(name))?;
+    let mut links = host_links(&mut Socket::open()?)?;
     // A host may have thousands of veth pairs.
     links.retain(|link| {
         link.kind.as_deref() != Some("veth")

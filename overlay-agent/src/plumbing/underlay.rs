@@ -7,6 +7,7 @@ use std::{
 };
 
 use ipnet::IpNet;
+use nix::net::if_::if_nametoindex;
 use overlay_config::{EncryptionSettings, Settings};
 use overlay_datapath::control::{
     OperationError, OperationErrorKind, Underlay, UnderlayDevice, planner,
@@ -17,7 +18,7 @@ use overlay_kernel::{
 };
 use overlay_model::{EncryptionMark, UnderlayRoute};
 
-use super::is_our_name;
+use super::{docker_gateway, docker_ranges, is_our_name};
 
 /// Capacity of the table of own addresses.
 const MAX_ADDRESSES: usize = 1024;
@@ -113,7 +114,9 @@ impl Underlay for KernelUnderlay {
 
     fn own_addresses(&mut self) -> Result<BTreeMap<IpAddr, u32>, OperationError> {
         let listed = self.socket.all_addresses().map_err(failed_to_list)?;
-        let mut devices: BTreeMap<u32, bool> = BTreeMap::new();
+        let ports = bridge_ports().into_iter();
+        let ports = ports.filter_map(|name| if_nametoindex(name.as_str()).ok());
+        let mut devices: BTreeMap<u32, bool> = ports.map(|ifindex| (ifindex, true)).collect();
         let mut own = BTreeMap::new();
         for entry in listed {
             if entry.address.is_loopback() || entry.is_duplicate {
@@ -160,17 +163,14 @@ impl Underlay for KernelUnderlay {
     }
 
     fn client_devices(&mut self) -> Result<Vec<UnderlayDevice>, OperationError> {
-        let links = self
-            .socket
-            .links_named(|name| !is_our_name(name))
-            .map_err(|error| {
-                OperationError::new(
-                    "list",
-                    "network interfaces",
-                    OperationErrorKind::Other,
-                    error,
-                )
-            })?;
+        let links = host_links(&mut self.socket).map_err(|error| {
+            OperationError::new(
+                "list",
+                "network interfaces",
+                OperationErrorKind::Other,
+                error,
+            )
+        })?;
         let asked = links.iter().filter(|link| receives_client_traffic(link));
         Ok(asked.map(device).collect())
     }
@@ -194,6 +194,19 @@ impl Underlay for KernelUnderlay {
             find().map_err(|error| failed("find the interface with address", address, error))?;
         Ok(link.as_ref().map(device))
     }
+}
+
+/// The host's interfaces without the agent's and the [`bridge_ports`].
+pub(super) fn host_links(socket: &mut Socket) -> Result<Vec<Link>, netlink::Error> {
+    let ports = bridge_ports();
+    socket.links_named(|name| !is_our_name(name) && !ports.contains(name))
+}
+
+/// The ports of Docker's gateway, which are Ethernet devices and pass everything to the bridge. There may be a thousand, and the
+/// kernel's time to describe one grows with the number of containers.
+fn bridge_ports() -> BTreeSet<String> {
+    let ports = docker_ranges::ports(docker_gateway::NAME);
+    ports.filter(|name| name.starts_with("veth")).collect()
 }
 
 fn device(link: &Link) -> UnderlayDevice {

@@ -107,7 +107,7 @@ pub(super) fn boot_host(driver: &str, package: &Path, tooling: &ToolOptions) -> 
     let tree = maker.hosts_with_docker(DEFAULT_RELEASE)?;
     let mut files = docker::files(maker.image()?, None);
     files.push((package.to_owned(), "overlay.deb"));
-    let session = Session::open("tasks")?;
+    let session = Session::open(if driver == OURS { "tasks" } else { "dockers" })?;
     let hosts = Booted::boot(
         session,
         Wiring::default().at_full_speed(),

@@ -28,6 +28,8 @@ pub struct Forwarded {
     pub has_ipv6: bool,
     /// Whether a container of this node has Docker's gateway.
     pub has_docker_gateway: bool,
+    /// Whether one leaves through ours.
+    pub has_own_gateway: bool,
 }
 
 /// A port that leads to tasks of this node alone, so that the host can translate it.

@@ -4,7 +4,8 @@
 //! destination of clients. That of the routing mesh is the front address. Before such a packet enters the gateway, it gets its original
 //! destination back, for the programs.
 //!
-//! All of the host's own packets pass the base chains that are no NAT chains, so those only have cheap tests.
+//! All of the host's own packets pass the base chains that are no NAT chains, so those only have cheap tests. The name
+//! of an interface is not one of them.
 
 use std::{collections::BTreeSet, fmt::Display, net::IpAddr};
 
@@ -68,6 +69,8 @@ pub(super) struct Table {
     pub(super) this: IpAddr,
     pub(super) vxlan_port: u16,
     pub(super) gossip_port: Option<u16>,
+    /// False if all containers have Docker's gateway. Their packets are then spared two base chains.
+    pub(super) has_egress: bool,
 }
 
 impl Table {
@@ -167,7 +170,7 @@ impl Table {
         // The programs only borrow the kernel's reassembly: the datagram is for a virtual IP, or on the direct path.
         let mut first = vec![format!("meta mark {REASSEMBLE:#x} dup to {front} drop")];
         let mut chains = Vec::new();
-        if self.pools.docker_host == Some(host) {
+        if self.pools.docker_host == Some(host) && self.has_egress {
             let shown = format!("ip daddr {gateway} iifname \"{NEAR}\"");
             first.push(format!(
                 "{shown} meta priority set {FOR_GATEWAY} ip daddr set {host}"
@@ -190,15 +193,25 @@ impl Table {
     /// The chains for all packets that leave.
     fn forwarding(&self) -> Vec<Chain> {
         let (ip, front) = self.words();
-        let last = vec![
+        // A port is the cheaper test, so it comes before the protocol.
+        let vxlan = |port| {
+            format!(
+                "th {port} {} meta l4proto udp {MASQUERADED_GUEST} drop",
+                self.vxlan_port
+            )
+        };
+        // If the route is missing, packets for containers must not leave elsewhere.
+        let inward = vec![
             format!("oifname \"{NEAR}\" goto to_gateway"),
-            // If the route is missing, packets for containers must not leave elsewhere.
-            format!("{ip} daddr {} drop", self.inside(&[])),
-            format!("{WITHOUT_NAT} iifname \"{NEAR}\" drop"),
+            "drop".to_owned(),
+        ];
+        let last = vec![
+            format!("{ip} daddr {} goto inward", self.inside(&[])),
+            format!("{WITHOUT_NAT} iifname \"{NEAR}\" meta mark != {REASSEMBLE:#x} drop"),
             // Peers would take these packets for this node's VXLAN.
-            format!("udp dport {} {MASQUERADED_GUEST} drop", self.vxlan_port),
+            vxlan("dport"),
             // The same holds for the replies to these, which a container on another node could send from its published port.
-            format!("udp sport {} {MASQUERADED_GUEST} drop", self.vxlan_port),
+            vxlan("sport"),
         ];
         let mut destination = vec![
             format!("ct direction original {ip} daddr set ct original {ip} daddr accept"),
@@ -213,6 +226,7 @@ impl Table {
         }
         vec![
             ("true_destination", None, destination),
+            ("inward", None, inward),
             ("leaving", Some(hook("filter", "postrouting", LAST)), last),
         ]
     }

@@ -60,6 +60,7 @@ pub(super) struct Rules {
     seen: BTreeMap<&'static str, u64>,
     /// Those of the tables that were written last.
     pools: TransitPools,
+    has_egress: bool,
     vxlan_port: u16,
     pub(super) gossip_port: Option<u16>,
     /// The node's underlay address.
@@ -72,6 +73,7 @@ impl Rules {
         Self {
             seen: BTreeMap::new(),
             pools: TransitPools::default(),
+            has_egress: true,
             vxlan_port,
             gossip_port: None,
             this: Ipv4Addr::UNSPECIFIED.into(),
@@ -86,24 +88,25 @@ impl Rules {
         forwarded: &Forwarded,
     ) -> Result<Option<Action>, RulesError> {
         let mut done = None;
-        for table in self.tables(pools) {
+        for table in self.tables(pools, forwarded) {
             let chains = [table.chains(), self.changing(&table, forwarded)].concat();
             done = done.or(self.ensure_table(family(table.is_v4()), &chains)?);
         }
         if done.is_some() {
             close_loopback()?;
         }
-        self.pools = pools;
+        (self.pools, self.has_egress) = (pools, has_egress(forwarded));
         Ok(done)
     }
 
-    fn tables(&self, pools: TransitPools) -> Vec<Table> {
+    fn tables(&self, pools: TransitPools, forwarded: &Forwarded) -> Vec<Table> {
         let table = |pool| Table {
             pool,
             pools,
             this: self.this,
             vxlan_port: self.vxlan_port,
             gossip_port: self.gossip_port,
+            has_egress: has_egress(forwarded),
         };
         pools.iter().map(table).collect()
     }
@@ -116,10 +119,13 @@ impl Rules {
         chains
     }
 
-    /// Replaces those chains alone.
+    /// Replaces those chains alone, unless base chains come or go.
     pub(super) fn publish(&mut self, forwarded: &Forwarded) -> Result<(), RulesError> {
+        if has_egress(forwarded) != self.has_egress {
+            return self.ensure(self.pools, forwarded).map(drop);
+        }
         let mut script = Vec::new();
-        for table in self.tables(self.pools) {
+        for table in self.tables(self.pools, forwarded) {
             let (family, chains) = (family(table.is_v4()), self.changing(&table, forwarded));
             script.extend(
                 chains
@@ -162,6 +168,11 @@ impl Rules {
             .extend(list(family)?.map(|written| (family, written.hash)));
         Ok(Some(listed.map_or(Action::Added, |_| Action::Changed)))
     }
+}
+
+/// A host without containers keeps the chains, so that they do not come and go with the first one of our gateway.
+fn has_egress(forwarded: &Forwarded) -> bool {
+    forwarded.has_own_gateway || !forwarded.has_docker_gateway
 }
 
 /// Removes the tables that are ours; returns their names. Without `nft` there are none.
@@ -299,6 +310,7 @@ mod tests {
             this: [192, 0, 2, 1].into(),
             vxlan_port,
             gossip_port: None,
+            has_egress: true,
         }
         .chains()
     }

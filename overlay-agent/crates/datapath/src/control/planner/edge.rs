@@ -42,7 +42,14 @@ pub fn forwarded(tables: &Tables) -> Forwarded {
     for key in tables.clients.keys() {
         clients.entry(key.port).or_default().push(key.clients);
     }
+    let uses_ours = |it: &InterfaceEntry| {
+        let network = tables.networks.get(&it.vni);
+        !it.has_docker_gateway
+            && it.transit_ipv4.is_some()
+            && network.is_some_and(|it| !it.is_internal)
+    };
     let mut forwarded = Forwarded {
+        has_own_gateway: tables.interfaces.values().any(uses_ours),
         has_docker_gateway: tables.interfaces.values().any(|it| it.has_docker_gateway),
         ..Forwarded::default()
     };
