@@ -149,6 +149,13 @@ fn observe(ways: &[Way]) -> Fate {
         Ok(answer) => answer,
         // Docker's proxy accepts before it connects.
         Err(_) if way.2.ip().is_loopback() => "fails".to_owned(),
+        // It then closes, and the client's request may or may not have arrived by then.
+        Err(error)
+            if [io::ErrorKind::ConnectionReset, io::ErrorKind::UnexpectedEof]
+                .contains(&error.kind()) =>
+        {
+            "fails: closed".to_owned()
+        }
         Err(error) => format!("fails: {}", error.kind()),
     };
     thread::scope(|scope| {

@@ -141,16 +141,19 @@ fn to_gateway(table: &Table, of_host: &[(&PortKey, &HostPort)]) -> Vec<String> {
     // The administrator's own translations are no clients of published ports, so policies apply to them.
     let mut lists: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for (key, _) in of_host {
-        // nft before 1.1 lists a set that mixes these ports and ranges in a form that it cannot load.
-        let alone = key.is_range().then_some(key.port);
-        let list = lists.entry((at(key), key.protocol, alone)).or_default();
+        let list = lists.entry((at(key), key.protocol)).or_default();
         list.push(range(key));
     }
-    rules.extend(lists.into_iter().map(|((at, protocol, _), ports)| {
-        let at = if at.is_empty() { at } else { format!("ct original {at}") };
-        let ports = if let [one] = &ports[..] { one.clone() } else { set(ports) };
+    rules.extend(lists.into_iter().map(|((at, protocol), ports)| {
+        let at = if at.is_empty() {
+            at
+        } else {
+            format!("ct original {at}")
+        };
+        // Without the mask, nft 1.0.6 lists the set in a form that it cannot load.
+        let ports = format!("ct original proto-dst & 0xffff == {}", set(ports));
         format!(
-            "ct direction original ct status dnat ct protocol {protocol} {at}ct original proto-dst {ports} goto to_task"
+            "ct direction original ct status dnat ct protocol {protocol} {at}{ports} goto to_task"
         )
     }));
     rules
