@@ -150,6 +150,8 @@ pub const PORT_RESTRICTED: u16 = 8;
 pub const PORT_BY_CLIENT: u16 = 16;
 /// [`Port::flags`]: Docker's routing mesh publishes it too, so dockerd must be able to bind it.
 pub const PORT_OF_DOCKER: u16 = 32;
+/// [`Port::flags`]: its clients may get a task of another node.
+pub const PORT_REMOTE_TASKS: u16 = 64;
 
 /// [`Vip::flags`]: [`client_hash`] chooses the backend.
 pub const VIP_BY_CLIENT: u32 = 1;

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use overlay_api::ApiError;
 use overlay_datapath::control::policy::{Counterpart, Source, SourcedList, Subject};
 use overlay_model::{
-    Network, Place,
+    Network, Place, PublishMode,
     policy::{Direction, Names, ServicePolicy, short_name},
     rule::{Peer, Ports, Rule},
 };
@@ -63,7 +63,8 @@ pub(super) async fn walk(agent: &Agent, query: Query, steps: &mut Steps) -> Resu
     Ok(judge(Direction::To, &sender, &receiver) && judge(Direction::From, &receiver, &sender))
 }
 
-/// The task in the sender's network to which its socket is led if it asks for a published port of this node.
+/// Where the sender's socket is led if it asks for a published port of this node: to a task in its network, or else to the
+/// node's data-path address if other nodes have tasks.
 async fn redirected(agent: &Agent, shared: &Shared, query: &Query) -> Option<(IpAddr, Port)> {
     let (port, address, vni) = (query.port?, query.destination.address, query.network.vni);
     query.source.endpoint.as_ref()?.cookie?;
@@ -98,15 +99,24 @@ async fn redirected(agent: &Agent, shared: &Shared, query: &Query) -> Option<(Ip
     }
     let access = agent.access().ok()?;
     let view = access.view.borrow().clone();
-    let (service, target) = (view.services.values())
-        .find_map(|service| Some((service.id, service.ports.iter().find_map(target)?)))?;
-    let tasks = known_claims(&access, shared).await;
-    let (_, task) = tasks.iter().find(|(_, it)| {
-        it.vni == vni
-            && is_alike(&it.address)
-            && it.task.is_some_and(|task| task.service == service)
+    let (service, published, target) = view.services.values().find_map(|service| {
+        let mut ports = service.ports.iter();
+        ports.find_map(|it| Some((service.id, it, target(it)?)))
     })?;
-    Some((task.address, target))
+    let mut tasks = known_claims(&access, shared).await;
+    tasks.retain(|(_, it)| {
+        is_alike(&it.address) && it.task.is_some_and(|task| task.service == service)
+    });
+    if let Some((_, task)) = tasks.iter().find(|(_, it)| it.vni == vni) {
+        return Some((task.address, target));
+    }
+    let is_remote = |vni, address| shared.directory().at(Place { vni, address }).is_none();
+    let this = shared.desired().this;
+    (published.mode == PublishMode::Ingress
+        && published.address.is_none()
+        && is_alike(&this)
+        && tasks.iter().any(|(_, it)| is_remote(it.vni, it.address)))
+    .then_some((this, port))
 }
 
 async fn end(

@@ -66,7 +66,7 @@ pub fn stand_by(config: Option<&Path>, data_dir: PathBuf, run_dir: PathBuf) -> R
                         error = chain(&*error),
                         endpoint = id,
                         ?event,
-                        "could not act on a call of Docker"
+                        "could not release a container's ports or close its interface on Docker's gateway"
                     );
                 }
             };

@@ -229,6 +229,36 @@ fn a_published_port_of_another_network_counts_as_the_own_node() {
 }
 
 #[test]
+fn a_rule_may_name_another_address_of_the_node_while_all_tasks_are_there() {
+    let scene = Scene::new(&[]);
+    scene.service("shop", &["--publish=8080:80"]);
+    let _task = scene.member(0, "near", &["--service=shop"]);
+    scene.swarm.network("red", &[]).expect("a network");
+    let host = scene.swarm[0].namespace();
+    host.ip(&["address add 198.51.100.1/32 dev lo"])
+        .expect("an address");
+    let rule = ["--allow-to=198.51.100.1:8080"];
+    let (client, _) = scene
+        .swarm
+        .guest_with(0, "red", "client", &rule)
+        .expect("an endpoint");
+    let check = |outcome| {
+        expect(
+            client.namespace(),
+            [198, 51, 100, 1].into(),
+            Port::Tcp(8080),
+            outcome,
+        );
+        let explained = scene.swarm[0].overlay(&["explain", "client", "198.51.100.1:8080"]);
+        assert_eq!(explained.is_ok(), outcome == Outcome::Open, "{explained:?}");
+    };
+
+    check(Outcome::Open);
+    let _other = scene.member(1, "far", &["--service=shop"]);
+    check(Outcome::Refused);
+}
+
+#[test]
 fn a_closed_container_has_dns_and_published_ports_but_cannot_fake_an_answer() {
     let scene = Scene::new(&[]);
     let closed = scene.member(

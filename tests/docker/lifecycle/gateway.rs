@@ -132,6 +132,8 @@ fn docker_serves_the_ports_and_the_egress_of_a_new_host() {
 
     no_other_way_leads_past_the_bridge(&scene);
     a_container_has_its_nodes_address_at_the_mesh(&scene);
+    a_client_behind_a_nic_of_the_bridge_keeps_its_address(&scene);
+    a_container_never_gets_the_agents_ports(&scene);
     ipv6_clients_of_the_mesh_are_left_to_a_proxy(&scene);
     a_rule_that_closes_the_mesh_at_localhost_is_reported(&scene);
     one_udp_socket_answers_at_both_kinds_of_port(&scene);
@@ -170,6 +172,34 @@ fn a_container_has_its_nodes_address_at_the_mesh(scene: &Scene) {
         A,
         &format!("if docker exec plain curl --max-time 2 {own}:8084; then exit 1; fi"),
     );
+}
+
+/// Port 8083 is only open to the node.
+fn a_client_behind_a_nic_of_the_bridge_keeps_its_address(scene: &Scene) {
+    scene.sh(A, "ip netns add lan; ip link add nic0 up master docker_gwbridge type veth peer name eth0 netns lan
+        ip -n lan link set eth0 up; ip -n lan address add 172.18.99.9/16 dev eth0");
+    let curl = "nsenter --net=/run/netns/lan curl --max-time 2 172.18.0.1";
+    scene.await_success(A, &format!("{curl}:8081 | grep 172.18.99.9"));
+    scene.sh(
+        A,
+        &format!("if {curl}:8083; then exit 1; fi; ip link delete nic0; ip netns delete lan"),
+    );
+}
+
+/// Masquerading must not keep a source port at which the agent expects VXLAN or gossip.
+fn a_container_never_gets_the_agents_ports(scene: &Scene) {
+    let outside = scene.0.address(B);
+    scene.sh(
+        B,
+        "iptables --insert INPUT --protocol udp --match multiport --sports 4788,7947 --jump DROP",
+    );
+    for port in [4788, 7947] {
+        scene.sh(A, &format!(
+            "docker exec plain python3 -c \"import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.settimeout(5); \
+             s.bind(('', {port})); s.sendto(b'1', ('{outside}', 80)); s.recv(99)\""
+        ));
+    }
+    scene.sh(B, "iptables --delete INPUT 1");
 }
 
 /// The file stands for Docker 29.8, and a server on the host for its docker-proxy, which dockerd only starts with IPVS.

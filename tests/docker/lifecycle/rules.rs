@@ -151,8 +151,9 @@ fn observe(ways: &[Way]) -> Fate {
         Err(_) if way.2.ip().is_loopback() => "fails".to_owned(),
         // It then closes, and the client's request may or may not have arrived by then.
         Err(error)
-            if [io::ErrorKind::ConnectionReset, io::ErrorKind::UnexpectedEof]
-                .contains(&error.kind()) =>
+            if way.0.starts_with("from")
+                && [io::ErrorKind::ConnectionReset, io::ErrorKind::UnexpectedEof]
+                    .contains(&error.kind()) =>
         {
             "fails: closed".to_owned()
         }
@@ -367,10 +368,12 @@ fn compare_on_new_hosts(
             scene.sh(A, "overlay doctor --format json | grep -F 8080-9080");
         }
         assert_eq!(observed, expected, "{options:?}, step {step}: {rules:#?}");
+        // Options of the bridge may close the other ways.
+        let open = if options.is_some() { "tcp to" } else { "tcp" };
         let has_failed =
-            |(way, it): (&String, &String)| way.starts_with("tcp") && it.contains("fails");
+            |(way, it): (&String, &String)| way.starts_with(open) && it.contains("fails");
         assert!(
-            step > 0 || options.is_some() || !observed.iter().any(has_failed),
+            step > 0 || !observed.iter().any(has_failed),
             "{observed:#?}"
         );
         outcomes.insert(observed);

@@ -202,6 +202,9 @@ pub struct PortEntry {
     /// Whether Docker's routing mesh publishes it too. dockerd binds such a port, so nothing may reserve it.
     #[serde(default)]
     pub is_dockers: bool,
+    /// Whether its clients may get a task of another node.
+    #[serde(default)]
+    pub has_remote_tasks: bool,
 }
 
 impl PortEntry {

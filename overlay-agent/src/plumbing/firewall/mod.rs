@@ -25,6 +25,7 @@ pub(crate) use self::{
     placement::{DOCKER_USER, OWN_CHAIN},
 };
 use super::{
+    docker_gateway,
     docker_ranges::{self, BRIDGES},
     forwarding, front,
     rules::DockerRules,
@@ -107,6 +108,7 @@ impl Firewall {
                 .filter(|bridge| has_only_containers(bridge))
                 .cloned()
                 .collect(),
+            has_nic_on_gateway: !has_only_containers(docker_gateway::NAME),
             masqueraded: (pools.docker_range)
                 .filter(|range| self.filters.iter().any(|it| it.masquerades(*range))),
         }
@@ -190,7 +192,8 @@ pub(crate) fn has_docker_run() -> bool {
 
 /// What [`Firewall::read`] depends on besides nftables.
 pub(crate) fn unannounced() -> impl Eq + Send {
-    (has_docker_run(), iptables::legacy_rules())
+    let has_nic = !has_only_containers(docker_gateway::NAME);
+    (has_docker_run(), has_nic, iptables::legacy_rules())
 }
 
 /// The address or prefix that a word of a rule names.

@@ -267,7 +267,8 @@ impl Table {
     /// the replies to the others.
     pub(super) fn as_node(&self, docker: &DockerRules, has_docker_gateway: bool) -> Chain {
         let mut bridges = docker.sealed.clone();
-        bridges.extend(has_docker_gateway.then(|| BRIDGE.to_owned()));
+        bridges
+            .extend((has_docker_gateway && !docker.has_nic_on_gateway).then(|| BRIDGE.to_owned()));
         let rule = from_any(&bridges).map(|from| format!("{from} snat to {}", self.mesh_source()));
         ("as_node", None, Vec::from_iter(rule))
     }

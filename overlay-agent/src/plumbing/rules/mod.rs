@@ -50,6 +50,8 @@ pub(super) struct DockerRules {
     pub(super) bridges: BTreeSet<String>,
     /// Those of its nftables backend, which has no place for an exception, if only containers are on them.
     pub(super) sealed: BTreeSet<String>,
+    /// Whether clients from outside may arrive at `docker_gwbridge`.
+    pub(super) has_nic_on_gateway: bool,
     /// The subnet that has the transit pool, if Docker masquerades it.
     pub(super) masqueraded: Option<IpNet>,
 }

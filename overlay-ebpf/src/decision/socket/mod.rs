@@ -11,7 +11,8 @@ use overlay_common::{
     node::{self, DNS_IPV4, DNS_IPV6, DNS_PORT},
     service::{
         Backend, EVERY_IPV4, EVERY_IPV6, PORT_BY_CLIENT, PORT_HOST, PORT_OF_DOCKER,
-        PORT_RESTRICTED, Port, PortKey, Ring, VIP_BY_CLIENT, Vip, client_hash, wildcard_for,
+        PORT_REMOTE_TASKS, PORT_RESTRICTED, Port, PortKey, Ring, VIP_BY_CLIENT, Vip, client_hash,
+        wildcard_for,
     },
     socket::{NAMESPACE_HOST, NAMESPACE_NETWORKS, Namespace},
     walk::Walk,
@@ -223,11 +224,12 @@ fn to_published(
 }
 
 /// Containers of several nodes have the same transit address, and may all connect to their gateway or to 172.17.0.1. Only the
-/// node's own address as the destination lets the task's node tell their connections apart.
+/// node's own address as the destination lets the task's node tell their connections apart. If all tasks are on this node, the
+/// destination stays, and an `allow-to` that names it matches.
 #[inline(always)]
 fn to_own_node(tables: &impl Tables, published: &Port, request: &Request) -> Decision {
     let address = tables.data_path(request.address.is_v4());
-    if published.flags & PORT_HOST != 0
+    if published.flags & PORT_REMOTE_TASKS == 0
         || address.is_unspecified()
         || is_same(&address, &request.address)
         || !is_at_every_address(tables, request)

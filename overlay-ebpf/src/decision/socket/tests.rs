@@ -116,7 +116,7 @@ fn world() -> World {
         flags: 0,
     };
     world.vips.insert(EndpointKey::new(BLUE, VIP), vip);
-    publish(&mut world, ring(0, 2), ring(2, 1), 0);
+    publish(&mut world, ring(0, 2), ring(2, 1), PORT_REMOTE_TASKS);
     world
 }
 

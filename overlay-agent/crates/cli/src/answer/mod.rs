@@ -236,11 +236,11 @@ fn filtered<R: output::Row + Filtered>(
     listed(&rows, list, format)
 }
 
-/// An agent that is not running is reported as a failed check.
 /// Docker's routing mesh comes behind the agent's rules, which stay while the agent is down.
 const LEFT_PORTS: &str = "Until then, it keeps the ports that it has published, also those of removed services. To leave all of them to Docker, \
                           run `nft flush chain ip overlay published; nft flush chain ip6 overlay published`";
 
+/// An agent that is not running is reported as a failed check.
 async fn doctor(
     client: &Client,
     all_nodes: bool,

@@ -269,6 +269,7 @@ fn published(is_host: bool) -> PortEntry {
         is_restricted: false,
         is_by_client: !is_host,
         is_dockers: !is_host,
+        has_remote_tasks: !is_host,
     }
 }
 

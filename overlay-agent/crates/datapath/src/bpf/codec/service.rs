@@ -8,7 +8,8 @@ use overlay_common::{
     endpoint::EndpointKey,
     service::{
         self, Backend, PORT_BY_CLIENT, PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST,
-        PORT_OF_DOCKER, PORT_RESTRICTED, Port, PortRange, PortRangeKey, VIP_BY_CLIENT, Vip,
+        PORT_OF_DOCKER, PORT_REMOTE_TASKS, PORT_RESTRICTED, Port, PortRange, PortRangeKey,
+        VIP_BY_CLIENT, Vip,
     },
 };
 use overlay_model::{
@@ -61,7 +62,8 @@ impl Codec for PortEntry {
                 | flag(self.is_encrypted, PORT_ENCRYPTED)
                 | flag(self.is_restricted, PORT_RESTRICTED)
                 | flag(self.is_by_client, PORT_BY_CLIENT)
-                | flag(self.is_dockers, PORT_OF_DOCKER),
+                | flag(self.is_dockers, PORT_OF_DOCKER)
+                | flag(self.has_remote_tasks, PORT_REMOTE_TASKS),
             first: self.first.to_be_bytes(),
             following: self.following.to_be_bytes(),
         }
@@ -82,6 +84,7 @@ impl Codec for PortEntry {
             is_restricted: value.flags & PORT_RESTRICTED != 0,
             is_by_client: value.flags & PORT_BY_CLIENT != 0,
             is_dockers: value.flags & PORT_OF_DOCKER != 0,
+            has_remote_tasks: value.flags & PORT_REMOTE_TASKS != 0,
         })
     }
 }

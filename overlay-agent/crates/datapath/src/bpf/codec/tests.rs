@@ -178,7 +178,7 @@ proptest! {
         (number, following, target, first) in (1_u16.., any::<u16>(), 1_u16.., any::<u16>()),
         (everywhere, here) in any::<((u32, u32), (u32, u32))>(),
         (service, vni) in (any::<u32>(), vni()),
-        (is_direct_return, is_host, is_encrypted, is_restricted, is_by_client, is_dockers) in any::<(bool, bool, bool, bool, bool, bool)>(),
+        (is_direct_return, is_host, is_encrypted, is_restricted, is_by_client, is_dockers, has_remote_tasks) in any::<(bool, bool, bool, bool, bool, bool, bool)>(),
         clients in any::<([u8; 16], u8)>(),
     ) {
         let key = PortKey { address, protocol, port: number, following };
@@ -212,6 +212,7 @@ proptest! {
             is_restricted,
             is_by_client,
             is_dockers,
+            has_remote_tasks,
         })?;
     }
 

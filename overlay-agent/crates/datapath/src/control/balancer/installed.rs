@@ -402,6 +402,7 @@ impl Installed {
         let Some(vni) = wanted.port_network else {
             return Vec::new();
         };
+        let has_remote_tasks = self.backends.values().any(|it| it.node.is_some());
         let row = |port: &PublishedPort, key: PortKey| {
             let address = key.address;
             let ring = |scope| self.span(RingKey::of(Place { vni, address }, scope));
@@ -424,6 +425,7 @@ impl Installed {
                 is_restricted: !port.from.is_empty(),
                 is_by_client: wanted.is_by_client,
                 is_dockers: wanted.dockers.contains(port),
+                has_remote_tasks: has_remote_tasks && !is_host,
             };
             (key, entry)
         };

@@ -175,6 +175,7 @@ fn port_row(attachment: &Attachment, port: &PublishedPort, key: PortKey) -> Opti
         is_restricted: !port.from.is_empty(),
         is_by_client: false,
         is_dockers: false,
+        has_remote_tasks: false,
     };
     Some(Row::Port(key, entry))
 }
