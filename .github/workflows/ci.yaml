@@ -22,3 +22,12 @@ jobs:
     uses: ./.github/workflows/xtask.yaml
     with:
       commands: '["check --all", "test --full", "test vm", "test upgrade", "test package"]'
+  advisories:
+    if: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
+    runs-on: ubuntu-24.04
+    container: rust:1.95-bookworm
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo install cargo-deny --locked
+      - run: cargo deny check advisories

@@ -11,7 +11,7 @@ jobs:
   tests:
     uses: ./.github/workflows/xtask.yaml
     with:
-      commands: '["test upgrade", "test package"]'
+      commands: '["build-ebpf --verify", "test upgrade", "test package"]'
   packages:
     needs: tests
     runs-on: ubuntu-24.04

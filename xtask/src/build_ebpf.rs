@@ -10,11 +10,18 @@ pub(crate) struct Options {
     #[arg(long)]
     log: bool,
 
+    /// Change nothing, and fail unless the project's compiler reproduces the committed object, as a release requires
+    #[arg(long, conflicts_with = "log")]
+    verify: bool,
+
     #[command(flatten)]
     tooling: ToolOptions,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
+    if options.verify {
+        return build::verify_ebpf(&options.tooling);
+    }
     if options.log {
         let path = build::logging_ebpf(&options.tooling)?;
         println!(

@@ -1,6 +1,6 @@
 //! `cargo xtask check`: all static checks.
 
-use std::{path::PathBuf, process::Command, time::Instant};
+use std::{cell::Cell, path::PathBuf, process::Command, time::Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -44,8 +44,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         ("lints", &lints),
         ("documentation", &documentation),
     ];
+    let is_compared = Cell::new(false);
     let with_tools: [Check<'_>; 2] = [
-        ("eBPF build", &|| build::compare_ebpf(&options.tooling)),
+        ("eBPF build", &|| {
+            build::compare_ebpf(&options.tooling).map(|it| is_compared.set(it))
+        }),
         ("eBPF lints", &|| build::lint_ebpf(&options.tooling)),
     ];
     let (mut failed, mut skipped) = (Vec::new(), "");
@@ -68,7 +71,12 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         }
     }
     ensure!(failed.is_empty(), "failed checks: {}", failed.join(", "));
-    println!("no check failed{skipped}");
+    let object = if is_compared.get() {
+        ""
+    } else {
+        "; the eBPF object was not compared with a fresh build"
+    };
+    println!("no check failed{skipped}{object}");
     Ok(())
 }
 

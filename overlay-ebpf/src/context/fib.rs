@@ -16,7 +16,10 @@ use overlay_common::{
 use overlay_ebpf::packet::header::headers;
 
 use super::{AF_INET, AF_INET6, padded};
-use crate::map::{config, scratch};
+use crate::map::{
+    config,
+    scratch::{self, Filled},
+};
 
 headers! {
     /// `struct bpf_fib_lookup`, laid out in bytes so that it can be put together in the scratch space.
@@ -101,7 +104,7 @@ pub(super) fn look_up(
     source: &Address,
     destination: &Address,
     length: u16,
-) -> Result<(i64, &'static FibLookup), Reason> {
+) -> Result<(i64, Filled<FibLookup>), Reason> {
     let mut result = -1;
     let hop = scratch::fill(|hop: &mut FibLookup| {
         (hop.protocol, hop.ports, hop.class, hop.vlan) = (0, [0; 4], [0; 4], [0; 4]);

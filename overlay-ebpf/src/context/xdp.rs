@@ -12,11 +12,13 @@ use overlay_ebpf::packet::{
 };
 
 use super::{FibLookup, Headroom, fib};
+use crate::map::scratch::Filled;
 
 /// The packet of an XDP program.
 pub(crate) struct Buffer(XdpContext);
 
-impl Bytes for Buffer {
+// SAFETY: the kernel sets the bounds, and all methods that change the packet take `&mut self`.
+unsafe impl Bytes for Buffer {
     #[inline(always)]
     fn start(&self) -> *const u8 {
         self.get().data as usize as *const u8
@@ -78,7 +80,7 @@ impl Buffer {
         source: &Address,
         destination: &Address,
         ifindex: u32,
-    ) -> Option<&'static FibLookup> {
+    ) -> Option<Filled<FibLookup>> {
         let (result, hop) = fib::look_up(self.0.ctx.cast(), source, destination, 0).ok()?;
         let is_known = result == i64::from(BPF_FIB_LKUP_RET_SUCCESS);
         (is_known && hop.device() == ifindex).then_some(hop)

@@ -65,12 +65,20 @@ macro_rules! setters {
 }
 
 impl FlowEntry {
-    /// The reference must not be used after a setter.
+    /// A copy, because setters and other CPUs write to the entry. The compiler only loads the fields that the caller uses, unless
+    /// the copy is passed to a function that is not inlined.
     #[inline(always)]
-    pub(crate) fn flow(self) -> &'static Flow {
+    pub(crate) fn flow(self) -> Flow {
         // SAFETY: a valid entry. Programs on other CPUs may write the fields that have a setter meanwhile. If they
         // remove it, its memory may be another flow's by then, which sends one packet astray.
-        unsafe { self.0.as_ref() }
+        unsafe { self.0.read() }
+    }
+
+    /// Copies the whole entry without using the stack.
+    #[inline(always)]
+    pub(crate) fn copy_to(self, flow: &mut Flow) {
+        // SAFETY: as above. `flow` is no entry, as there are no references to those.
+        unsafe { self.0.copy_to_nonoverlapping(flow.into(), 1) };
     }
 
     setters! {

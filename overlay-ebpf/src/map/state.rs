@@ -22,7 +22,7 @@ pub(super) struct PerCpu {
     slots: Memory,
     /// For `to_container`, which also runs inside another program while that program sends a copy of a packet.
     nested_slots: Memory,
-    pub(super) scratch: [u8; scratch::LENGTH],
+    pub(super) scratch: scratch::Space,
     /// The number of connections that this CPU has opened.
     pub(super) opened: u32,
     cache: cache::Index,

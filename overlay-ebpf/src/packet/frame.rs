@@ -7,7 +7,11 @@ use overlay_common::reason::Reason;
 use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
 /// Gives the linear part of a packet.
-pub trait Bytes {
+///
+/// # Safety
+///
+/// The bytes from `start` to `end` must be readable. They must neither change nor move while `self` is borrowed.
+pub unsafe trait Bytes {
     /// The first byte.
     fn start(&self) -> *const u8;
     /// One past the last byte that may be read directly.
@@ -47,8 +51,8 @@ impl<B: Bytes> Frame<B> {
     }
 }
 
-/// A packet in ordinary memory.
-impl Bytes for &[u8] {
+// SAFETY: the bounds are those of the slice.
+unsafe impl Bytes for &[u8] {
     fn start(&self) -> *const u8 {
         self.as_ptr()
     }

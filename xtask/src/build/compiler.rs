@@ -14,6 +14,9 @@ use crate::{
     process, workspace,
 };
 
+/// The compiler of the committed eBPF object. Any other one produces other bytes.
+pub(super) const OF_OBJECT: &str = "rustc 1.96.0 with LLVM 22.1.8";
+
 /// Debian's newest rustc, and the source of `core` for it.
 const PACKAGES: [&str; 2] = ["rustc-web", "rust-web-src"];
 
@@ -181,22 +184,23 @@ pub(super) fn compiler(purpose: Purpose, install: Install) -> Result<Compiler> {
     })
 }
 
-/// The first usable compiler, or the reasons against all.
+/// [`OF_OBJECT`] or else the first usable compiler, or the reasons against all.
 fn choose(purpose: Purpose) -> Result<Compiler, Vec<String>> {
-    let mut refused = Vec::new();
+    let (mut usable, mut refused) = (Vec::new(), Vec::new());
     for rustc in candidates() {
         match Compiler::at(&rustc) {
             Ok(compiler) => match compiler.rejection(purpose) {
-                None => return Ok(compiler),
+                None => usable.push(compiler),
                 Some(rejection) => refused.push(format!("{compiler} {rejection}")),
             },
             Err(error) => refused.push(format!("could not run {}: {error:#}", rustc.display())),
         }
     }
-    Err(refused)
+    let best = usable.into_iter().min_by_key(|it| it.name() != OF_OBJECT);
+    best.ok_or(refused)
 }
 
-/// rustup's nightlies, its other toolchains, and the system's compiler, as far as they exist.
+/// rustup's toolchains and the system's compiler, as far as they exist.
 fn candidates() -> Vec<PathBuf> {
     let mut list = Command::new("rustup");
     list.args(["toolchain", "list", "--verbose"]);
@@ -205,13 +209,10 @@ fn candidates() -> Vec<PathBuf> {
     let directories = list
         .lines()
         .filter_map(|line| line.split_whitespace().last());
-    let (mut rustup, others): (Vec<PathBuf>, Vec<PathBuf>) = directories
-        .map(|directory| Path::new(directory).join("bin/rustc"))
-        .partition(|rustc| rustc.to_string_lossy().contains("/nightly"));
-    rustup.extend(others);
-    rustup.push("/usr/bin/rustc".into());
-    rustup.retain(|rustc| rustc.exists());
-    rustup
+    let all = directories
+        .chain(["/usr"])
+        .map(|it| Path::new(it).join("bin/rustc"));
+    all.filter(|rustc| rustc.exists()).collect()
 }
 
 fn listed(refused: &[String]) -> String {

@@ -13,8 +13,9 @@ use sha2::{Digest as _, Sha256};
 
 use super::{
     ToolOptions,
-    compiler::{Compiler, Purpose, compiler},
+    compiler::{Compiler, OF_OBJECT, Purpose, compiler},
     linker::{self, linker},
+    stack,
 };
 use crate::{files, packages::Install, process, workspace};
 
@@ -38,10 +39,21 @@ const SOURCES: [&str; 4] = [
 /// The beginnings of the names of the packages whose versions change the object.
 const PACKAGES: [&str; 3] = ["aya-ebpf", "overlay-ebpf", "zerocopy"];
 
+const FLAGS: [&str; 5] = [
+    "--cfg",
+    // Selects the registers that kprobes read. There are no kprobes here, so the object is the same for all machines.
+    "bpf_target_arch=\"x86_64\"",
+    "-Cdebuginfo=2",
+    // Packet headers are not aligned; without this, every load from them is split into single bytes.
+    "-Ctarget-feature=+allows-misaligned-mem-access",
+    // Otherwise headers are copied byte by byte, and cleared by a loop.
+    "-Clink-arg=--disable-expand-memcpy-in-order",
+];
+
 /// The origin of an object. The same origin results in the same bytes.
 #[derive(Debug, Deserialize, Eq, PartialEq, Serialize)]
 struct Origin {
-    /// SHA-256 of [`SOURCES`] and the versions of [`PACKAGES`], in hexadecimal digits.
+    /// The result of [`digest`], in hexadecimal digits.
     sources: String,
     compiler: String,
     linker: String,
@@ -88,36 +100,58 @@ pub(crate) fn logging_ebpf(tooling: &ToolOptions) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Checks that neither the committed object nor its sources have changed since it was built. That needs no tools.
+/// Checks that neither the committed object nor its sources have changed since it was built, and that it keeps its budget
+/// of stack. That needs no tools.
 pub(crate) fn check_ebpf() -> Result<()> {
     let recorded = recorded()?;
     let object = workspace::root().join(OBJECT);
     let object =
         fs::read(&object).with_context(|| format!("could not read {}", object.display()))?;
     ensure!(
-        recorded.sources == digest()? && recorded.object == hexadecimal(&Sha256::digest(object)),
+        recorded.sources == digest()? && recorded.object == hexadecimal(&Sha256::digest(&object)),
         "{OBJECT} is out of date: run `cargo xtask build-ebpf`, and commit {OBJECT} and {ORIGIN}"
     );
+    eprintln!(
+        "the eBPF programs take up to {} of 512 bytes of stack",
+        stack::check(&object)?
+    );
+    if recorded.compiler != OF_OBJECT {
+        eprintln!(
+            "warning: {OBJECT} was built with {}, but a release needs {OF_OBJECT}",
+            recorded.compiler
+        );
+    }
     Ok(())
 }
 
-/// Checks that a fresh build gives the committed object. Another compiler produces other bytes; then it only checks that
-/// the build succeeds.
-pub(crate) fn compare_ebpf(tooling: &ToolOptions) -> Result<()> {
+/// Checks that a fresh build gives the committed object. With another compiler than the object's, it only checks that the build
+/// succeeds, and returns false.
+pub(crate) fn compare_ebpf(tooling: &ToolOptions) -> Result<bool> {
     let _lock = workspace::lock(LOCK)?;
     let recorded = recorded()?;
     let (origin, _) = build(tooling, &[])?;
-    if (&recorded.compiler, &recorded.linker) != (&origin.compiler, &origin.linker) {
+    if recorded.compiler != origin.compiler {
         eprintln!(
-            "skipping the comparison: {OBJECT} was built with {} and {}, but this machine has {} and {}",
-            recorded.compiler, recorded.linker, origin.compiler, origin.linker
+            "{OBJECT} was built with {}, but this machine has {}",
+            recorded.compiler, origin.compiler
         );
-        return Ok(());
+        return Ok(false);
     }
     ensure!(
         recorded == origin,
         "{OBJECT} differs from a fresh build: run `cargo xtask build-ebpf`, and commit the result"
     );
+    Ok(true)
+}
+
+/// Fails unless the committed object is what [`OF_OBJECT`] makes of the sources.
+pub(crate) fn verify_ebpf(tooling: &ToolOptions) -> Result<()> {
+    check_ebpf()?;
+    ensure!(
+        recorded()?.compiler == OF_OBJECT && compare_ebpf(tooling)?,
+        "could not compare {OBJECT} with its sources: build and verify it with {OF_OBJECT}"
+    );
+    eprintln!("{OBJECT} matches its sources");
     Ok(())
 }
 
@@ -152,7 +186,7 @@ fn recorded() -> Result<Origin> {
     serde_json::from_str(&text).with_context(|| format!("could not parse {}", path.display()))
 }
 
-/// SHA-256 of all sources with their names, and of the versions of [`PACKAGES`].
+/// SHA-256 of all sources with their names, the flags, the profile, and the versions of [`PACKAGES`].
 fn digest() -> Result<String> {
     let mut files = Vec::new();
     for source in SOURCES {
@@ -168,6 +202,14 @@ fn digest() -> Result<String> {
             digest.update(part.len().to_le_bytes());
             digest.update(part);
         }
+    }
+    digest.update(FLAGS.concat());
+    let manifest = files::read(&workspace::root().join("Cargo.toml"))?;
+    for table in manifest
+        .split("\n[")
+        .filter(|it| it.starts_with("profile.ebpf"))
+    {
+        digest.update(table);
     }
     let lock = files::read(&workspace::root().join("Cargo.lock"))?;
     for entry in lock.split("[[package]]\nname = \"") {
@@ -250,18 +292,8 @@ impl Tools {
     }
 
     fn add_target(&self, cargo: &mut Command) {
-        let flags = [
-            "--cfg".to_owned(),
-            // Selects the registers that kprobes read. There are no kprobes here, so the object is the same for all
-            // machines.
-            "bpf_target_arch=\"x86_64\"".to_owned(),
-            "-Cdebuginfo=2".to_owned(),
-            // Packet headers are not aligned; without this, every load from them is split into single bytes.
-            "-Ctarget-feature=+allows-misaligned-mem-access".to_owned(),
-            // Otherwise headers are copied byte by byte, and cleared by a loop.
-            "-Clink-arg=--disable-expand-memcpy-in-order".to_owned(),
-            format!("-Clinker={}", self.linker.display()),
-        ];
+        let linker = format!("-Clinker={}", self.linker.display());
+        let flags = [&FLAGS[..], &[&linker]].concat();
         cargo
             .args(["--profile=ebpf", "-Zbuild-std=core", "--target", TARGET])
             .args(["--package", "overlay-ebpf", "--bin", "overlay-ebpf"])

@@ -72,7 +72,7 @@ impl Musl {
         let mut cargo = self.cargo("build")?;
         cargo
             .args(["--release", "--locked", "--package=overlay-agent"])
-            .env("CARGO_PROFILE_RELEASE_STRIP", "symbols");
+            .env("CARGO_PROFILE_RELEASE_STRIP", "debuginfo");
         let title = format!("building static binaries for {}", self.architecture);
         process::run(&title, cargo)?;
         let built = workspace::target_dir(DIRECTORY).join(target(self.architecture));

@@ -32,7 +32,10 @@ use overlay_ebpf::{
 };
 
 use super::{AF_INET, AF_INET6, FibLookup, Headroom, fib, padded};
-use crate::map::{self, config, scratch};
+use crate::map::{
+    self, config,
+    scratch::{self, Filled},
+};
 
 mod rewrite;
 
@@ -98,7 +101,8 @@ const _: () = assert!(size_of::<NextHop>() == NEXT_HOP as usize);
 /// The packet of a TC program.
 pub(crate) struct Skb(*mut __sk_buff);
 
-impl Bytes for Skb {
+// SAFETY: the kernel sets the bounds, and all methods that change the packet take `&mut self`.
+unsafe impl Bytes for Skb {
     #[inline(always)]
     fn start(&self) -> *const u8 {
         self.get().data as usize as *const u8
@@ -185,7 +189,7 @@ impl Skb {
         &self,
         source: &Address,
         destination: &Address,
-    ) -> Option<&'static FibLookup> {
+    ) -> Option<Filled<FibLookup>> {
         // With a length, the packet's own is not compared with the MTU.
         let (result, hop) = fib::look_up(self.0.cast(), source, destination, 1).ok()?;
         (result == i64::from(BPF_FIB_LKUP_RET_SUCCESS)).then_some(hop)
@@ -508,7 +512,7 @@ impl Skb {
         } else {
             u64::from(BPF_F_TUNINFO_IPV6)
         };
-        let key = core::ptr::from_ref(key).cast_mut().cast();
+        let key = core::ptr::from_ref(&*key).cast_mut().cast();
         // SAFETY: the context is valid; the helper reads `TUNNEL_KEY` initialised bytes and writes none.
         let mut result = unsafe { bpf_skb_set_tunnel_key(self.0, key, TUNNEL_KEY, flags) };
         if result != 0 {
@@ -536,7 +540,7 @@ impl Skb {
     }
 
     #[inline(always)]
-    fn tunnel_key(&self, flags: u64) -> Option<&'static TunnelKey> {
+    fn tunnel_key(&self, flags: u64) -> Option<Filled<TunnelKey>> {
         let mut result = 0;
         let key = scratch::fill(|key: &mut TunnelKey| {
             let key = core::ptr::from_mut(key).cast();
@@ -600,7 +604,7 @@ pub(crate) fn redirect_neighbour(ifindex: u32, next_hop: Address) -> Action {
     let Ok(hop) = hop else {
         return TC_ACT_SHOT;
     };
-    let hop = core::ptr::from_ref(hop).cast_mut().cast();
+    let hop = core::ptr::from_ref(&*hop).cast_mut().cast();
     // SAFETY: the helper reads as many initialised bytes as said and writes none.
     (unsafe { bpf_redirect_neigh(ifindex, hop, NEXT_HOP, 0) }) as Action
 }

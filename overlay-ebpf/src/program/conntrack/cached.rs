@@ -156,6 +156,6 @@ fn track_nat(entry: FlowEntry, connection: &mut Connection) -> bool {
         return false;
     }
     conntrack::update(entry, Direction::Own, key.protocol(), flags);
-    connection.tracking.set_task(entry.flow());
+    connection.tracking.set_task(&entry.flow());
     true
 }

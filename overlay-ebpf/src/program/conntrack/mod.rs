@@ -69,6 +69,11 @@ fn counter(key: &FlowKey, flow: &Flow) -> u32 {
     QuotaHolder::of(key, flow).counter()
 }
 
+#[inline(never)]
+fn counter_of_entry(key: &FlowKey, entry: FlowEntry) -> u32 {
+    QuotaHolder::of(key, &entry.flow()).counter()
+}
+
 /// Removes a queued connection, unless it is established.
 #[inline(always)]
 fn evict(key: &FlowKey, made: u32) {
@@ -87,15 +92,16 @@ fn evict(key: &FlowKey, made: u32) {
 /// Removes both directions of a connection.
 #[inline(never)]
 pub(super) fn remove(entry: FlowEntry, key: &FlowKey) {
-    let counter = counter(key, entry.flow());
+    let counter = counter_of_entry(key, entry);
     let mut reverse_key = FlowKey::new_zeroed();
-    let is_paired = write_reverse_key(entry.flow(), key, &mut reverse_key);
+    let is_paired = write_reverse_key(entry, key, &mut reverse_key);
     map::flow::remove(key, is_paired.then_some(&reverse_key), counter);
 }
 
 /// False if the other direction has no entry of its own. Not inlined, which saves the callers stack.
 #[inline(never)]
-fn write_reverse_key(flow: &Flow, key: &FlowKey, reverse_key: &mut FlowKey) -> bool {
+fn write_reverse_key(entry: FlowEntry, key: &FlowKey, reverse_key: &mut FlowKey) -> bool {
+    let flow = entry.flow();
     if flow.is_paired() {
         *reverse_key = flow.reverse_key(key);
     }
@@ -117,7 +123,10 @@ pub(super) fn evict_direct(entry: FlowEntry, key: &FlowKey) -> bool {
 /// The entry of the other direction, if there is one.
 #[inline(never)]
 fn reverse_entry(entry: FlowEntry, key: &FlowKey) -> Option<FlowEntry> {
-    let flow = Some(entry.flow()).filter(|flow| flow.is_paired())?;
+    let flow = entry.flow();
+    if !flow.is_paired() {
+        return None;
+    }
     lookup(&flow.reverse_key(key))
 }
 
@@ -156,14 +165,14 @@ pub(super) fn update(entry: FlowEntry, direction: Direction, protocol: u8, tcp_f
 /// Whether the current rules have allowed a connection for all `parties`, which are `ALLOWED_` flags.
 #[inline(never)]
 pub(super) fn is_allowed(entry: FlowEntry, key: &FlowKey, parties: u32) -> bool {
-    let current = epoch_sum(map::policy::epochs(key), entry.flow());
+    let current = epoch_sum(map::policy::epochs(key), &entry.flow());
     entry.flow().allowed & (!(EPOCH_STEP - 1) | parties) == current | parties
 }
 
 /// Stores in both directions that the rules of the sender of `key` have allowed a connection. `epochs` are those of the key.
 #[inline(never)]
 pub(super) fn allow(entry: FlowEntry, key: &FlowKey, epochs: u32) {
-    let sum = epoch_sum(epochs, entry.flow());
+    let sum = epoch_sum(epochs, &entry.flow());
     add_party(entry, sum, ALLOWED_BY_SENDER);
     if let Some(reverse) = reverse_entry(entry, key) {
         add_party(reverse, sum, ALLOWED_BY_RECEIVER);

@@ -5,6 +5,7 @@ use overlay_common::{
     encryption,
     peer::{ENCAP_DEVICE, Peer},
     reason::Reason,
+    switch::{mac_bytes, mac_number},
     walk::Walk,
 };
 use overlay_ebpf::{
@@ -18,8 +19,8 @@ use overlay_ebpf::{
 
 use crate::{
     context::{self, Headroom},
-    map::{self, config, scratch},
-    program::{TcFrame, nat::Translation, origin::Sender, respond},
+    map::{self, config, scratch, state::barrier},
+    program::{TcFrame, nat::Translation, origin::Sender, outlined::outlined, respond},
 };
 
 /// The network of a packet to another node, and whether it must be encrypted.
@@ -39,18 +40,31 @@ impl Tunnel {
     }
 }
 
-/// Sends a packet to a peer, with the Ethernet destination `mac`. It is
-/// counted as `walk` if the program encapsulates it. Packets that must be encrypted go through the vxlan device,
-/// because only the kernel can encrypt.
-#[inline(always)]
+/// A packet for another node. It is kept in a slot, so that the stage which has chosen the node has returned its stack.
+// In another order, LLVM copies the packet through misaligned stack.
+#[repr(C)]
+pub(in crate::program) struct Outgoing {
+    pub(in crate::program) packet: Packet,
+    /// The inner Ethernet destination, as a [`mac_number`].
+    pub(in crate::program) mac: u64,
+    pub(in crate::program) tunnel: Tunnel,
+    /// Key into `PEER`.
+    pub(in crate::program) peer: u32,
+    /// How the packet is counted if the program encapsulates it.
+    pub(in crate::program) walk: Walk,
+}
+
+/// Sends a packet to a peer. Packets that must be encrypted go through the vxlan device, because only the kernel can encrypt.
+#[inline(never)]
 pub(in crate::program) fn to_peer(
     frame: &mut TcFrame,
-    tunnel: Tunnel,
-    packet: &Packet,
-    (mac, walk): (Mac, Walk),
-    peer: &Peer,
+    outgoing: &Outgoing,
     hints: &mut Hints,
-) -> Result<Verdict, Reason> {
+    verdict: &mut Verdict,
+) -> Result<(), Reason> {
+    barrier();
+    let Outgoing { packet, tunnel, .. } = outgoing;
+    let peer = map::peer::get(outgoing.peer).ok_or(Reason::NoPeer)?;
     if peer.ifindex == 0 {
         return Err(Reason::NoUnderlay);
     }
@@ -59,27 +73,23 @@ pub(in crate::program) fn to_peer(
     let limit = limit(frame, length, peer, tunnel.protection);
     let walk = if length > limit {
         if is_refused(frame, packet, peer, limit)? {
-            return Ok(respond::back(frame, Walk::MtuReported));
+            *verdict = respond::back(frame, Walk::MtuReported);
+            return Ok(());
         }
         Walk::Fallback
     } else if tunnel.protection == Protection::Encrypted {
-        note_encrypted(tunnel.vni, peer, hints);
+        // The cache entry cannot read these from the packet.
+        (hints.encrypted.vni, hints.encrypted.peer) = (tunnel.vni, outgoing.peer);
         Walk::Device
     } else if peer.encap == ENCAP_DEVICE {
         Walk::Device
-    } else if natively(frame, tunnel.vni, packet, mac, peer)? {
-        return Ok(Verdict::to_peer(peer, walk));
+    } else if outlined(false, || natively(frame, outgoing, peer))? {
+        *verdict = Verdict::to_peer(peer, outgoing.walk);
+        return Ok(());
     } else {
         Walk::Fallback
     };
-    through_device(frame, tunnel, mac, peer, walk)
-}
-
-/// Records the VNI and the peer for the cache entry, which cannot read them from the packet.
-#[inline(never)]
-fn note_encrypted(vni: u32, peer: &Peer, hints: &mut Hints) {
-    hints.encrypted.vni = vni;
-    hints.encrypted.peer = map::peer::id_of(&peer.remote).unwrap_or(0);
+    through_device(frame, outgoing, peer, walk, verdict)
 }
 
 /// The largest inner layer-3 packet for a peer, bytes, or more if `length` bytes fit anyway.
@@ -117,15 +127,10 @@ fn learned_limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protecti
 
 /// Adds the outer headers. `false`: the packet is unchanged.
 #[inline(always)]
-fn natively(
-    frame: &mut TcFrame,
-    vni: u32,
-    packet: &Packet,
-    mac: Mac,
-    peer: &Peer,
-) -> Result<bool, Reason> {
+fn natively(frame: &mut TcFrame, outgoing: &Outgoing, peer: &Peer) -> Result<bool, Reason> {
+    let packet = &outgoing.packet;
     let encapsulation = Encapsulation {
-        vni,
+        vni: outgoing.tunnel.vni,
         length: frame.0.length(),
         class: packet.class,
         source_port: entropy::source_port(
@@ -145,7 +150,7 @@ fn natively(
     }
 
     // Point of no return. The room is behind the Ethernet header, which is still the inner one.
-    store_outer::<0>(frame, &encapsulation, Some(mac), peer)?;
+    store_outer::<0>(frame, &encapsulation, Some(mac_bytes(outgoing.mac)), peer)?;
     Ok(true)
 }
 
@@ -202,31 +207,35 @@ fn store_outer<const AT: usize>(
     match Headroom::to(peer) {
         Headroom::V4 => {
             let outer = scratch::fill(|outer| encapsulation.write_v4(peer, inner, mac, outer))?;
-            frame.0.store(ETHERNET as u32, outer)
+            frame.0.store(ETHERNET as u32, &*outer)
         }
         Headroom::V6 => {
             let secret = map::path::secret();
             let outer =
                 scratch::fill(|outer| encapsulation.write_v6(peer, inner, mac, secret, outer))?;
-            frame.0.store(ETHERNET as u32, outer)
+            frame.0.store(ETHERNET as u32, &*outer)
         }
     }
 }
 
-/// Sends a frame for the Ethernet address `mac` through the collect-metadata vxlan device. The kernel encrypts it if
+/// Sends a packet through the collect-metadata vxlan device. The kernel encrypts it if
 /// it is marked. It is counted as `walk`, unless it must be encrypted.
-#[inline(always)]
+#[inline(never)]
 fn through_device(
     frame: &mut TcFrame,
-    tunnel: Tunnel,
-    mac: Mac,
+    outgoing: &Outgoing,
     peer: &Peer,
     walk: Walk,
-) -> Result<Verdict, Reason> {
-    if frame.header::<Ethernet>(0)?.destination != mac {
-        frame.0.store(0, scratch::fill(|buffer| *buffer = mac)?)?;
+    verdict: &mut Verdict,
+) -> Result<(), Reason> {
+    barrier();
+    if mac_number(&frame.header::<Ethernet>(0)?.destination) != outgoing.mac {
+        frame
+            .0
+            .store(0, &*scratch::fill(|mac| *mac = mac_bytes(outgoing.mac))?)?;
     }
-    prepare_device(frame, tunnel, peer, walk)
+    *verdict = prepare_device(frame, outgoing.tunnel, peer, walk)?;
+    Ok(())
 }
 
 /// The same for a frame that stays as it is.

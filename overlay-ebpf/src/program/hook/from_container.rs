@@ -38,7 +38,7 @@ use crate::{
         cache::{self, Miss},
         forward::{
             deliver,
-            encapsulate::{self, Tunnel},
+            encapsulate::{self, Outgoing, Tunnel},
             group::{self, Fanout},
             neighbour,
             next_hop::{self, Holder, Station},
@@ -85,6 +85,8 @@ enum Step {
     Done(Verdict),
     /// The verdict delivers the packet to a container. The packet needs reverse NAT first if it is a task's reply.
     ToClient(Verdict),
+    /// The packet is for a container of another node.
+    Remote(Outgoing),
     /// The packet is for a virtual IP, or needs another source port.
     Service(Frontend),
     /// The destination is the gateway, or in none of the network's subnets.
@@ -151,7 +153,7 @@ fn full_path(
         check_other_sources(frame, interface, &mut slots.sources)?;
     }
     let step = slots.step.set(Step::Outside);
-    classify(frame, interface, sender, step, hints)?;
+    classify(frame, interface, sender, step)?;
 
     let group = match step {
         Step::Done(decided) => {
@@ -167,6 +169,7 @@ fn full_path(
             let slots = (&mut slots.parsed, &mut slots.nat);
             return with_nat(frame, interface, sender, step, slots, hints, verdict);
         }
+        Step::Remote(outgoing) => return encapsulate::to_peer(frame, outgoing, hints, verdict),
         Step::RemoteNextHop(peer) => {
             return outlined_into(verdict, || next_hop::packet_to_node(frame, sender, *peer));
         }
@@ -178,11 +181,12 @@ fn full_path(
                 *verdict = respond::back(frame, walk);
                 return Ok(());
             }
-            GROUP_UNCHECKED
+            *target = GROUP_UNCHECKED;
+            target
         }
-        Step::Group(address) => *address,
+        Step::Group(address) => address,
     };
-    let fanout = slots.fanout.set(Fanout::new(sender.vni, group));
+    let fanout = slots.fanout.set(Fanout::new(sender.vni, *group));
     outlined_into(verdict, || group::from_container(frame, fanout, sender))
 }
 
@@ -266,7 +270,6 @@ fn classify(
     interface: &Interface,
     sender: &Sender,
     step: &mut Step,
-    hints: &mut Hints,
 ) -> Result<(), Reason> {
     barrier();
     frame.0.unmark();
@@ -278,7 +281,7 @@ fn classify(
         {
             *step = Step::Outside;
         }
-        Admitted::Packet(packet) => return route(frame, sender, &packet, step, hints),
+        Admitted::Packet(packet) => return route(frame, sender, &packet, step),
         Admitted::ArpRequest { target } | Admitted::NeighbourSolicitation { target } => {
             *step = Step::Solicitation(target);
         }
@@ -301,7 +304,6 @@ fn route(
     sender: &Sender,
     packet: &Packet,
     step: &mut Step,
-    hints: &mut Hints,
 ) -> Result<(), Reason> {
     let key = EndpointKey::new(sender.vni, packet.destination);
     let mac = switch::receiver::<_, 0>(frame)?;
@@ -328,11 +330,13 @@ fn route(
     if mac != remote && to_next_hop(frame, &key, mac, false, step)? {
         return Ok(());
     }
-    let peer = map::peer::get(route.peer).ok_or(Reason::NoPeer)?;
-    let (tunnel, receiver) = (Tunnel::of(sender), (mac_bytes(remote), Walk::Encapsulated));
-    *step = Step::Done(encapsulate::to_peer(
-        frame, tunnel, packet, receiver, peer, hints,
-    )?);
+    *step = Step::Remote(Outgoing {
+        packet: *packet,
+        mac: remote,
+        tunnel: Tunnel::of(sender),
+        peer: route.peer,
+        walk: Walk::Encapsulated,
+    });
     Ok(())
 }
 

@@ -191,5 +191,5 @@ fn write_ethernet(frame: &mut TcFrame, packet: &Packet, endpoint: &Endpoint) -> 
             ETHERTYPE_IPV6
         };
     })?;
-    frame.0.store(0, ethernet)
+    frame.0.store(0, &*ethernet)
 }

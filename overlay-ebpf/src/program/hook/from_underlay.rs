@@ -244,7 +244,8 @@ fn strip_outer<const AT: usize>(
     }
 
     // Point of no return.
-    frame.0.store(0, ethernet)?;
+    frame.0.store(0, &*ethernet)?;
+    drop(ethernet);
     if congestion == EcnAction::MarkCongestion {
         mark_congestion(frame, packet)?;
     }
@@ -259,13 +260,13 @@ fn mark_congestion(frame: &mut TcFrame, packet: &Packet) -> Result<(), Reason> {
             *ip = *arrived;
             ip.mark_congestion();
         })?;
-        frame.0.store(ETHERNET as u32, marked)
+        frame.0.store(ETHERNET as u32, &*marked)
     } else {
         let arrived = frame.header::<Ipv6>(ETHERNET)?;
         let marked = scratch::fill(|ip: &mut Ipv6| {
             *ip = *arrived;
             ip.mark_congestion();
         })?;
-        frame.0.store_summed(ETHERNET as u32, marked)
+        frame.0.store_summed(ETHERNET as u32, &*marked)
     }
 }

@@ -25,7 +25,12 @@ use zerocopy::network_endian::U16;
 
 use crate::{
     context::{self, FibLookup, Headroom},
-    map::{self, config, detour::Detour, scratch, state::Slot},
+    map::{
+        self, config,
+        detour::Detour,
+        scratch::{self, Filled},
+        state::Slot,
+    },
     program::{
         XdpFrame,
         mesh::{
@@ -107,6 +112,7 @@ fn from_outside(
         ethernet.source = hop.sender;
         ethernet.ethertype = ethertype(matches!(headroom, Headroom::V4));
     })?;
+    drop(hop);
     let inner = scratch::fill(|inner: &mut Ethernet| {
         let macs = TaskMacs::of(
             &translation.reverse_key.source,
@@ -118,12 +124,12 @@ fn from_outside(
     })?;
     match headroom {
         Headroom::V4 => frame.0.fill(ETHERNET, |outer| {
-            encapsulation.write_v4(peer, inner, None, outer);
+            encapsulation.write_v4(peer, &inner, None, outer);
         })?,
         Headroom::V6 => {
             let secret = map::path::secret();
             frame.0.fill(ETHERNET, |outer| {
-                encapsulation.write_v6(peer, inner, None, secret, outer);
+                encapsulation.write_v6(peer, &inner, None, secret, outer);
             })?;
         }
     }
@@ -187,13 +193,13 @@ fn path_to_task(
     published: &Published,
     slot: &mut Slot<Flow>,
     translation: &mut Translation,
-) -> Option<(&'static Peer, &'static FibLookup)> {
+) -> Option<(&'static Peer, Filled<FibLookup>)> {
     let (key, frontend) = (&parsed.key, &published.frontend);
     if let Some(entry) = map::flow::lookup(key) {
         if !flow::is_current(entry, parsed, frontend) {
             return None;
         }
-        translation.load(entry.flow(), key);
+        translation.load_entry(entry, key);
         let path = path_to_peer(frame, parsed, translation)?;
         flow::update_remote(entry, parsed, published);
         return Some(path);
@@ -214,7 +220,7 @@ fn path_to_peer(
     frame: &XdpFrame,
     parsed: &Parsed,
     translation: &Translation,
-) -> Option<(&'static Peer, &'static FibLookup)> {
+) -> Option<(&'static Peer, Filled<FibLookup>)> {
     if translation.peer == 0
         || translation.protection == Protection::Encrypted
         || map::node::ingress_vni() == 0
@@ -238,7 +244,7 @@ fn path_to_peer(
 /// The Ethernet addresses for a packet to a peer. `None` if only the kernel can send it there, or if the frame is for another
 /// host, and the card has received it by chance.
 #[inline(never)]
-fn next_hop(frame: &XdpFrame, peer: &Peer, key: &FlowKey) -> Option<&'static FibLookup> {
+fn next_hop(frame: &XdpFrame, peer: &Peer, key: &FlowKey) -> Option<Filled<FibLookup>> {
     let card = frame.0.ifindex();
     let is_for = |hop: &FibLookup| {
         let ethernet = frame.header::<Ethernet>(0);
@@ -246,7 +252,7 @@ fn next_hop(frame: &XdpFrame, peer: &Peer, key: &FlowKey) -> Option<&'static Fib
     };
     if peer.ifindex == card {
         let hop = frame.0.next_hop_through(&peer.local, &peer.remote, card)?;
-        return is_for(hop).then_some(hop);
+        return is_for(&hop).then_some(hop);
     }
     if map::node::get()?.xdp_redirect == 0 || !frame.0.is_one_buffer() {
         return None;
@@ -255,9 +261,10 @@ fn next_hop(frame: &XdpFrame, peer: &Peer, key: &FlowKey) -> Option<&'static Fib
     let back = frame
         .0
         .next_hop_through(&key.destination, &key.source, card)?;
-    if !is_for(back) {
+    if !is_for(&back) {
         return None;
     }
+    drop(back);
     frame
         .0
         .next_hop_through(&peer.local, &peer.remote, peer.ifindex)

@@ -115,9 +115,10 @@ pub(super) fn lookup_quoted(
     translation: &mut Translation,
 ) -> Next {
     let key = quote.opposite_key(SCOPE_HOST);
-    let Some(flow) = map::flow::lookup(&key).map(map::flow::FlowEntry::flow) else {
+    let Some(entry) = map::flow::lookup(&key) else {
         return Next::NotOurs;
     };
+    let flow = entry.flow();
     if flow.kind != FLOW_FORWARD
         || flow.is_legacy_masquerade()
         || flow.is_through_host() && !origin.is_through_host
@@ -125,7 +126,7 @@ pub(super) fn lookup_quoted(
     {
         return Next::NotOurs;
     }
-    translation.load(flow, &key);
+    translation.load_entry(entry, &key);
     if translation.peer == 0 {
         Next::ToLocalTask
     } else {

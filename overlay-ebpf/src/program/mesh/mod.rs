@@ -23,7 +23,7 @@ pub(super) mod port;
 pub(super) mod reply;
 mod serve;
 
-use overlay_common::{address::Address, reason::Reason, walk::Walk};
+use overlay_common::{address::Address, reason::Reason, switch::mac_number, walk::Walk};
 use overlay_ebpf::{
     decision::{
         cache::{Hints, Scope},
@@ -39,7 +39,7 @@ use super::{
     TcFrame,
     forward::{
         deliver,
-        encapsulate::{self, Tunnel},
+        encapsulate::{self, Outgoing, Tunnel},
     },
     nat::{self, Translation, fragments, sctp},
     origin::Origin,
@@ -161,7 +161,15 @@ pub(super) fn inbound(
         }
     };
     let walk = slots.walk.hide(walk);
-    send(frame, parsed, translation, walk, hints, verdict)
+    send(
+        frame,
+        parsed,
+        translation,
+        walk,
+        &mut slots.nat.outgoing,
+        hints,
+        verdict,
+    )
 }
 
 /// Parses a packet again that has become a reset or an ICMP error, and directs it back to where the original came from.
@@ -202,45 +210,51 @@ fn send(
     parsed: &Parsed,
     translation: &Translation,
     walk: Walk,
+    slot: &mut Slot<Outgoing>,
     hints: &mut Hints,
     verdict: &mut Verdict,
 ) -> Result<(), Reason> {
     if translation.peer == 0 {
         outlined_into(verdict, || to_client(frame, parsed, translation, walk))
     } else {
-        outlined_into(verdict, || to_node(frame, parsed, translation, walk, hints))
+        let outgoing = to_node(parsed, translation, walk, slot);
+        write_macs(frame, translation, outgoing)?;
+        encapsulate::to_peer(frame, outgoing, hints, verdict)
     }
 }
 
-/// Sends a packet through the ingress network.
-#[inline(always)]
-fn to_node(
-    frame: &mut TcFrame,
+/// Prepares a packet for the ingress network.
+#[inline(never)]
+fn to_node<'a>(
     parsed: &Parsed,
     translation: &Translation,
     walk: Walk,
-    hints: &mut Hints,
-) -> Result<Verdict, Reason> {
+    slot: &'a mut Slot<Outgoing>,
+) -> &'a mut Outgoing {
     let tunnel = Tunnel {
         vni: map::node::ingress_vni(),
         protection: translation.protection,
     };
-    if tunnel.vni == 0 {
-        return Err(Reason::NoIngress);
-    }
-    let mac = write_macs(frame, translation, walk == Walk::MeshSent)?;
-    let peer = map::peer::get(translation.peer).ok_or(Reason::NoPeer)?;
-    encapsulate::to_peer(frame, tunnel, &parsed.ip, (mac, walk), peer, hints)
+    slot.set(Outgoing {
+        packet: parsed.ip,
+        mac: 0,
+        tunnel,
+        peer: translation.peer,
+        walk,
+    })
 }
 
-/// The Ethernet addresses of a request name its task. Those of a reply only say whether it is [`REASSIGNED`]. Returns the destination.
-#[inline(always)]
+/// The Ethernet addresses of a request name its task. Those of a reply only say whether it is [`REASSIGNED`].
+#[inline(never)]
 fn write_macs(
     frame: &mut TcFrame,
     translation: &Translation,
-    is_request: bool,
-) -> Result<[u8; 6], Reason> {
-    let key = &translation.reverse_key;
+    outgoing: &mut Outgoing,
+) -> Result<(), Reason> {
+    if outgoing.tunnel.vni == 0 {
+        return Err(Reason::NoIngress);
+    }
+    let (key, is_request) = (&translation.reverse_key, outgoing.walk == Walk::MeshSent);
     let server = if is_request {
         key.source
     } else {
@@ -249,12 +263,13 @@ fn write_macs(
     let macs =
         scratch::fill(|macs| *macs = TaskMacs::of(&server, translation.is_through_entry_node))?;
     if is_request {
-        frame.0.store(0, macs)?;
+        frame.0.store(0, &*macs)?;
     }
     map::state::barrier();
     let mut destination = macs.destination;
     destination[0] |= u8::from(translation.is_reassigned) * REASSIGNED;
-    Ok(destination)
+    outgoing.mac = mac_number(&destination);
+    Ok(())
 }
 
 /// Sends a reply by the host's route to the client. With direct server return, its source is an address of the entry node.

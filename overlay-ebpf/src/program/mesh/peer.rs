@@ -120,7 +120,7 @@ pub(super) fn lookup_quoted(
         Next::ToClient
     } else {
         let entry = map::flow::lookup(&key).filter(|entry| entry.flow().kind == FLOW_FORWARD);
-        translation.load(entry.ok_or(Reason::UnexpectedMeshFrame)?.flow(), &key);
+        translation.load_entry(entry.ok_or(Reason::UnexpectedMeshFrame)?, &key);
         Next::ToLocalTask
     };
     check_encryption(origin, translation.protection)?;

@@ -71,7 +71,16 @@ pub(in crate::program) fn send(
     } else {
         Walk::MeshReplied
     };
-    super::send(frame, parsed, translation, walk, hints, verdict).map(|()| true)
+    super::send(
+        frame,
+        parsed,
+        translation,
+        walk,
+        &mut slots.outgoing,
+        hints,
+        verdict,
+    )
+    .map(|()| true)
 }
 
 /// Updates the connection of a reply, and loads its translation. False if the packet is no reply.
@@ -106,6 +115,6 @@ fn lookup(key: &FlowKey, translation: &mut Translation) -> Option<FlowEntry> {
     if flow.kind != FLOW_REVERSE || !is_outside {
         return None;
     }
-    translation.load(flow, key);
+    translation.load_entry(entry, key);
     Some(entry)
 }

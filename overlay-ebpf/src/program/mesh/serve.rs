@@ -87,7 +87,7 @@ fn update(
     published: &Published,
     translation: &mut Translation,
 ) -> Result<(), Reason> {
-    translation.load(entry.flow(), &parsed.key);
+    translation.load_entry(entry, &parsed.key);
     super::peer::check_encryption(origin, translation.protection)?;
     host::follow_client(entry, origin, translation);
     if translation.peer != 0 {

@@ -32,6 +32,7 @@ use zerocopy::FromZeros;
 use super::{
     TcFrame, conntrack,
     count::traffic::{Outcome, count_outcome},
+    forward::encapsulate::Outgoing,
     parse::Parsed,
     respond::refuse,
 };
@@ -47,6 +48,7 @@ pub(super) struct Slots {
     pub(super) flow: Slot<Flow>,
     pub(super) quote: Slot<Quote>,
     pub(super) refusal: Slot<Reason>,
+    pub(super) outgoing: Slot<Outgoing>,
 }
 
 /// The virtual IP or published port that a packet is addressed to.
@@ -65,6 +67,7 @@ pub(super) struct Frontend {
 
 /// How a packet is rewritten, and where it goes then.
 #[derive(FromZeros)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Translation {
     /// The key of the connection's other direction. Its source is this packet's receiver.
     pub(super) reverse_key: FlowKey,
@@ -78,12 +81,25 @@ pub(super) struct Translation {
     pub(super) is_through_entry_node: bool,
     /// Whether the task is not the one that the entry node has named.
     pub(super) is_reassigned: bool,
+    /// Whether a packet for a virtual IP did not fit its path, and has become an ICMP error that quotes it as it was sent.
+    pub(super) is_too_big: bool,
 }
 
 impl Translation {
     /// Takes the translation from the entry of `key`. Encryption that is already required stays required.
     #[inline(never)]
+    pub(super) fn load_entry(&mut self, entry: FlowEntry, key: &FlowKey) {
+        self.set(&entry.flow(), key);
+    }
+
+    /// The same for a connection that is not stored yet.
+    #[inline(never)]
     pub(super) fn load(&mut self, flow: &Flow, key: &FlowKey) {
+        self.set(flow, key);
+    }
+
+    #[inline(always)]
+    fn set(&mut self, flow: &Flow, key: &FlowKey) {
         self.peer = flow.peer();
         self.protection = self.protection.or(flow.is_encrypted());
         self.is_through_host = flow.is_through_host();

@@ -75,7 +75,7 @@ fn address_v4(
             Change::PseudoWord(old, new),
         )?;
     }
-    frame.0.store(IP, header)
+    frame.0.store(IP, &*header)
 }
 
 /// Replaces a port, or an ICMP identifier. SCTP's checksum is left as it was.

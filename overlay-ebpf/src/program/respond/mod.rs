@@ -50,7 +50,7 @@ pub(super) fn neighbour<const AT: usize>(
 fn arp<const AT: usize>(frame: &mut TcFrame, mac: Mac) -> Result<(), Reason> {
     let request = frame.header::<Arp>(AT + ETHERNET)?;
     let reply = scratch::fill(|reply| response::arp(request, mac, reply))?;
-    resize_to::<AT, _>(frame, reply)
+    resize_to::<AT, _>(frame, &*reply)
 }
 
 #[inline(never)]
@@ -61,7 +61,7 @@ fn advertisement<const AT: usize>(
 ) -> Result<(), Reason> {
     let (sender, ip) = (frame.header(AT)?, frame.header(AT + ETHERNET)?);
     let reply = scratch::fill(|reply| response::neighbour(sender, ip, target.bytes(), mac, reply))?;
-    resize_to::<AT, _>(frame, reply)
+    resize_to::<AT, _>(frame, &*reply)
 }
 
 /// Turns a container's packet into an ICMP "time exceeded" from its network's gateway.
@@ -85,7 +85,7 @@ pub(super) fn time_exceeded(
         let gateway = &network.gateway_ipv4;
         let reply =
             scratch::fill(|reply| time_exceeded::reply_v4(ethernet, ip, start, gateway, reply))?;
-        resize_to::<0, _>(frame, reply)
+        resize_to::<0, _>(frame, &*reply)
     } else {
         let (ip, start) = (
             frame.header(ETHERNET)?,
@@ -94,7 +94,7 @@ pub(super) fn time_exceeded(
         let gateway = &network.gateway_ipv6;
         let reply =
             scratch::fill(|reply| time_exceeded::reply_v6(ethernet, ip, start, gateway, reply))?;
-        resize_to::<0, _>(frame, reply)
+        resize_to::<0, _>(frame, &*reply)
     }
 }
 
@@ -116,7 +116,7 @@ fn fragmentation_needed(frame: &mut TcFrame, mtu: u32) -> Result<(), Reason> {
     let reply = scratch::fill(|reply| {
         response::fragmentation_needed(ethernet, ip, start, mtu as u16, reply);
     })?;
-    turn_into(frame, reply)
+    turn_into(frame, &*reply)
 }
 
 #[inline(never)]
@@ -126,7 +126,7 @@ fn packet_too_big(frame: &mut TcFrame, mtu: u32) -> Result<(), Reason> {
     let (ethernet, ip) = (frame.header(0)?, frame.header(ETHERNET)?);
     let start = frame.header(ETHERNET + size_of::<Ipv6>())?;
     let reply = scratch::fill(|reply| response::packet_too_big(ethernet, ip, start, mtu, reply))?;
-    turn_into(frame, reply)
+    turn_into(frame, &*reply)
 }
 
 /// An error quotes eight bytes behind the IP header, and its receiver needs the ports there.

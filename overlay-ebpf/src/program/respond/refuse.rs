@@ -73,11 +73,11 @@ fn abort<const AT: usize>(frame: &mut TcFrame, reason: Reason) -> Result<Walk, R
     if AT == ETHERNET + size_of::<Ipv4>() {
         let ip = frame.header(ETHERNET)?;
         let reply = scratch::fill(|reply| abort::end_v4(ethernet, ip, sctp, tag, reply))?;
-        super::turn_into(frame, reply)?;
+        super::turn_into(frame, &*reply)?;
     } else {
         let ip = frame.header(ETHERNET)?;
         let reply = scratch::fill(|reply| abort::end_v6(ethernet, ip, sctp, tag, reply))?;
-        super::turn_into(frame, reply)?;
+        super::turn_into(frame, &*reply)?;
     }
     Ok(Walk::Unreachable)
 }
@@ -89,12 +89,12 @@ fn reset(frame: &mut TcFrame, is_v4: bool) -> Result<Walk, Reason> {
         let ip = frame.header(ETHERNET)?;
         let tcp = frame.header(ETHERNET + size_of::<Ipv4>())?;
         let reply = scratch::fill(|reply| refusal::reset_v4(ethernet, ip, tcp, reply))?;
-        super::turn_into(frame, reply)?;
+        super::turn_into(frame, &*reply)?;
     } else {
         let ip = frame.header(ETHERNET)?;
         let tcp = frame.header(ETHERNET + size_of::<Ipv6>())?;
         let reply = scratch::fill(|reply| refusal::reset_v6(ethernet, ip, tcp, reply))?;
-        super::turn_into(frame, reply)?;
+        super::turn_into(frame, &*reply)?;
     }
     Ok(Walk::Reset)
 }
@@ -108,14 +108,14 @@ fn unreachable(frame: &mut TcFrame, is_v4: bool, is_forbidden: bool) -> Result<W
         let reply = scratch::fill(|reply| {
             refusal::unreachable_v4(ethernet, ip, start, is_forbidden, reply);
         })?;
-        super::turn_into(frame, reply)?;
+        super::turn_into(frame, &*reply)?;
     } else {
         let ip = frame.header(ETHERNET)?;
         let start = frame.header(ETHERNET + size_of::<Ipv6>())?;
         let reply = scratch::fill(|reply| {
             refusal::unreachable_v6(ethernet, ip, start, is_forbidden, reply);
         })?;
-        super::turn_into(frame, reply)?;
+        super::turn_into(frame, &*reply)?;
     }
     Ok(Walk::Unreachable)
 }

@@ -4,7 +4,6 @@
 pub(super) mod reply;
 
 use overlay_common::{
-    address::derived_mac,
     endpoint::EndpointKey,
     flow::{FLOW_NO_NAT, Flow, FlowKey, progress::STARTED},
     interface::Interface,
@@ -15,6 +14,7 @@ use overlay_common::{
     walk::Walk,
 };
 use overlay_ebpf::{
+    arrival::switch,
     decision::{cache::Hints, socket::is_same, verdict::Verdict},
     packet::{
         copy::copy,
@@ -31,7 +31,7 @@ use super::{
     count::traffic::{Outcome, count_outcome},
     forward::{
         deliver,
-        encapsulate::{self, Tunnel},
+        encapsulate::{self, Outgoing, Tunnel},
         outside,
     },
     nat::{self, Frontend, Translation, fragments, ports, reassembly},
@@ -40,7 +40,7 @@ use super::{
     parse::{self, Parsed},
     respond,
 };
-use crate::map::{self, state::Slot};
+use crate::map::{self, flow::FlowEntry, state::Slot};
 
 /// The frontend of a virtual IP. Without a `vip`, the packet keeps its destination, and only gets another source port.
 #[inline(always)]
@@ -90,9 +90,8 @@ pub(super) fn to_task(
         nat::translate_error(frame, parsed, quote, &translation.reverse_key)?;
     } else {
         let flow = &mut slots.flow;
-        let response = match outlined(false, || track(frame, request, flow, translation, hints)) {
-            Ok(true) => None,
-            Ok(false) => Some(Walk::MtuReported),
+        let response = match track(frame, request, flow, translation, hints) {
+            Ok(()) => translation.is_too_big.then_some(Walk::MtuReported),
             Err(reason) => Some(nat::refuse(
                 frame,
                 parsed,
@@ -110,7 +109,11 @@ pub(super) fn to_task(
         fragments::track_request(parsed);
         nat::translate(frame, parsed, &translation.reverse_key)?;
     }
-    outlined_into(verdict, || send(frame, parsed, translation, hints))
+    if translation.peer == 0 {
+        return outlined_into(verdict, || to_local_task(frame, translation));
+    }
+    let outgoing = to_remote_task(parsed, translation, &mut slots.outgoing);
+    encapsulate::to_peer(frame, outgoing, hints, verdict)
 }
 
 #[inline(always)]
@@ -126,31 +129,29 @@ fn needs_reassembly(frame: &mut TcFrame, parsed: &Parsed) -> Result<bool, Reason
     Ok(true)
 }
 
-/// Updates or inserts the packet's connection, and fills `translation`. False if the packet is too big for the path to its task:
-/// then it has become an ICMP error, which quotes the packet as it was sent, and no connection is opened.
-#[inline(always)]
+/// Updates or inserts the packet's connection, and fills `translation`. A packet that is too big for the path to its task opens
+/// no connection.
+#[inline(never)]
 fn track(
     frame: &mut TcFrame,
     request: &Request<'_>,
     slot: &mut Slot<Flow>,
     translation: &mut Translation,
     hints: &mut Hints,
-) -> Result<bool, Reason> {
+) -> Result<(), Reason> {
+    map::state::barrier();
     let (parsed, frontend) = (request.parsed, request.frontend);
     if lookup(parsed, frontend, translation, hints)? {
-        return Ok(!encapsulate::refuse_oversize_to(
-            frame,
-            &parsed.ip,
-            translation,
-        )?);
+        translation.is_too_big = encapsulate::refuse_oversize_to(frame, &parsed.ip, translation)?;
+        return Ok(());
     }
     let flow = nat::new_flow(slot, parsed, frontend);
     select(parsed, frontend, request.sender, flow, translation)?;
     if encapsulate::refuse_oversize_to(frame, &parsed.ip, translation)? {
-        return Ok(false);
+        translation.is_too_big = true;
+        return Ok(());
     }
-    open(parsed, flow, translation, hints)?;
-    Ok(true)
+    open(parsed, flow, translation, hints)
 }
 
 /// Updates the packet's connection, and loads its translation. False if the packet needs a new entry.
@@ -167,14 +168,14 @@ fn lookup(
     };
     // A direct entry is from before the address became a virtual IP.
     let is_over = entry.flow().kind == FLOW_NO_NAT || nat::is_superseded(entry, parsed, frontend);
-    if is_over || !load(entry.flow(), key, translation) {
+    if is_over || !load(entry, key, translation) {
         conntrack::remove(entry, key);
         if is_over || parsed.may_open() {
             return Ok(false);
         }
         return Err(Reason::DeadBackend);
     }
-    hints.depend_on(entry.flow());
+    hints.depend_on(&entry.flow());
     // After `reply::remap_port`, the client's RST responds to the challenge ACK of an older connection, and must not end this one.
     let is_clash = parsed.tcp_flags & Tcp::RST != 0
         && entry.flow().client_port != [0; 2]
@@ -188,8 +189,9 @@ fn lookup(
 
 /// Loads the translation of a connection, with the node that has its task now. False if the task is gone.
 #[inline(always)]
-fn load(flow: &Flow, key: &FlowKey, translation: &mut Translation) -> bool {
-    translation.load(flow, key);
+fn load(entry: FlowEntry, key: &FlowKey, translation: &mut Translation) -> bool {
+    translation.load_entry(entry, key);
+    let flow = entry.flow();
     if flow.backend == 0 {
         translation.peer = node_of(key);
         return true;
@@ -279,35 +281,39 @@ fn lookup_quoted(
     translation: &mut Translation,
 ) -> Result<(), Reason> {
     let key = quote.opposite_key(error.key.vni());
-    let flow = map::flow::lookup(&key).ok_or(Reason::UnknownFlow)?.flow();
-    if flow.kind == FLOW_NO_NAT || !is_same(&key.destination, &error.key.destination) {
+    let entry = map::flow::lookup(&key).ok_or(Reason::UnknownFlow)?;
+    if entry.flow().kind == FLOW_NO_NAT || !is_same(&key.destination, &error.key.destination) {
         return Err(Reason::UnknownFlow);
     }
-    if !load(flow, &key, translation) {
+    if !load(entry, &key, translation) {
         return Err(Reason::DeadBackend);
     }
     Ok(())
 }
 
 #[inline(always)]
-fn send(
-    frame: &mut TcFrame,
+fn to_local_task(frame: &mut TcFrame, translation: &Translation) -> Result<Verdict, Reason> {
+    let Some(endpoint) = map::endpoint::get(&translation.receiver()) else {
+        return Err(Reason::NoEndpoint);
+    };
+    deliver::into_container(frame, &endpoint, Walk::Balanced)
+}
+
+#[inline(never)]
+fn to_remote_task<'a>(
     parsed: &Parsed,
     translation: &Translation,
-    hints: &mut Hints,
-) -> Result<Verdict, Reason> {
+    slot: &'a mut Slot<Outgoing>,
+) -> &'a Outgoing {
     let task = translation.receiver();
-    if translation.peer == 0 {
-        let Some(endpoint) = map::endpoint::get(&task) else {
-            return Err(Reason::NoEndpoint);
-        };
-        return deliver::into_container(frame, &endpoint, Walk::Balanced);
-    }
-    let peer = map::peer::get(translation.peer).ok_or(Reason::NoPeer)?;
-    let tunnel = Tunnel {
-        vni: task.vni,
-        protection: translation.protection,
-    };
-    let receiver = (derived_mac(&task.address), Walk::Balanced);
-    encapsulate::to_peer(frame, tunnel, &parsed.ip, receiver, peer, hints)
+    slot.set(Outgoing {
+        packet: parsed.ip,
+        mac: switch::derived(&task.address),
+        tunnel: Tunnel {
+            vni: task.vni,
+            protection: translation.protection,
+        },
+        peer: translation.peer,
+        walk: Walk::Balanced,
+    })
 }

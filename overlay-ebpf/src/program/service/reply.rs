@@ -14,7 +14,6 @@ use overlay_ebpf::{
         verdict::Verdict,
     },
     packet::{
-        copy::copy,
         flow::spare_port,
         header::{PROTOCOL_TCP, Tcp},
         quote::Quote,
@@ -90,7 +89,7 @@ fn lookup_quoted(error: &Parsed, quote: &Quote, translation: &mut Translation) -
     let Some(entry) = lookup(&key).filter(|entry| entry.flow().kind == FLOW_REVERSE) else {
         return false;
     };
-    translation.load(entry.flow(), &key);
+    translation.load_entry(entry, &key);
     true
 }
 
@@ -109,8 +108,8 @@ fn lookup_reply(
     let Some(entry) = lookup(key).filter(|entry| entry.flow().kind == FLOW_REVERSE) else {
         return false;
     };
-    translation.load(entry.flow(), key);
-    hints.depend_on(entry.flow());
+    translation.load_entry(entry, key);
+    hints.depend_on(&entry.flow());
     // The client may also have a direct connection to the task with the same ports. Such connections have no entry.
     if parsed.transport.protocol == PROTOCOL_TCP {
         let has_replied = conntrack::own_progress(entry) != SILENT;
@@ -152,7 +151,7 @@ fn remap_port(
         return false;
     }
     let flow = slot.zeroed();
-    copy(reverse.flow(), flow);
+    reverse.copy_to(flow);
     if flow.client_port == [0; 2] {
         flow.client_port = reverse_key.destination_port;
     }

@@ -151,7 +151,8 @@ impl ByteMap {
     pub(super) fn key_after(&self, key: Option<&[u8]>) -> io::Result<Option<Vec<u8>>> {
         let mut next = vec![0; self.key_size];
         let key = key.map_or(Ok(0), |key| address(key, self.key_size))?;
-        let found = self.ask(MAP_GET_NEXT_KEY, key, next.as_mut_ptr() as u64, 0);
+        // SAFETY: both have the size of a key, or the first is null.
+        let found = unsafe { self.ask(MAP_GET_NEXT_KEY, key, next.as_mut_ptr() as u64, 0) };
         Ok(if_exists(found)?.map(|()| next))
     }
 
@@ -159,7 +160,8 @@ impl ByteMap {
     pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let mut value = vec![0; self.value_size];
         let key = address(key, self.key_size)?;
-        let found = self.ask(MAP_LOOKUP_ELEM, key, value.as_mut_ptr() as u64, 0);
+        // SAFETY: both have the map's sizes.
+        let found = unsafe { self.ask(MAP_LOOKUP_ELEM, key, value.as_mut_ptr() as u64, 0) };
         Ok(if_exists(found)?.map(|()| value))
     }
 
@@ -207,10 +209,20 @@ impl ByteMap {
     pub(super) fn put(&self, key: &[u8], value: &[u8], write: Write) -> io::Result<()> {
         let key = address(key, self.key_size)?;
         let value = address(value, self.value_size)?;
-        self.ask(MAP_UPDATE_ELEM, key, value, write as u64)
+        // SAFETY: both have the map's sizes.
+        unsafe { self.ask(MAP_UPDATE_ELEM, key, value, write as u64) }
     }
 
-    fn ask(&self, command: libc::c_long, key: u64, value: u64, flags: u64) -> io::Result<()> {
+    /// # Safety
+    ///
+    /// `key` and `value` must point to as many bytes as the command reads or writes.
+    unsafe fn ask(
+        &self,
+        command: libc::c_long,
+        key: u64,
+        value: u64,
+        flags: u64,
+    ) -> io::Result<()> {
         let request = MapElement {
             map: self.data.fd().as_fd().as_raw_fd().cast_unsigned(),
             _gap: 0,
@@ -218,7 +230,8 @@ impl ByteMap {
             value,
             flags,
         };
-        bpf(command, &request).map(drop)
+        // SAFETY: the caller vouches for the pointers.
+        unsafe { bpf(command, &request) }.map(drop)
     }
 }
 
@@ -254,7 +267,8 @@ pub(super) fn create_link(
         _gap: 0,
         revision: 0,
     };
-    let link = bpf(LINK_CREATE, &request)?;
+    // SAFETY: the request has no pointers.
+    let link = unsafe { bpf(LINK_CREATE, &request) }?;
     // SAFETY: the kernel has just made this descriptor, and nobody else knows it.
     Ok(unsafe { OwnedFd::from_raw_fd(link) })
 }
@@ -281,7 +295,8 @@ pub(super) fn load_program(kind: u32, flags: u32, instructions: &[u64]) -> io::R
         _log_and_version: [0; 5],
         flags,
     };
-    let program = bpf(PROG_LOAD, &request)?;
+    // SAFETY: the kernel only reads the instructions and the licence.
+    let program = unsafe { bpf(PROG_LOAD, &request) }?;
     // SAFETY: the kernel has just made this descriptor, and nobody else knows it.
     Ok(unsafe { OwnedFd::from_raw_fd(program) })
 }
@@ -310,11 +325,14 @@ fn at_pin(command: libc::c_long, path: &Path, object: u32) -> io::Result<libc::c
         object,
         flags: 0,
     };
-    bpf(command, &request)
+    // SAFETY: both commands for pins only read the path.
+    unsafe { bpf(command, &request) }
 }
 
-/// `T` is what the kernel reads for `command`, without padding; pointers in it are valid.
-fn bpf<T>(command: libc::c_long, request: &T) -> io::Result<libc::c_int> {
+/// # Safety
+///
+/// `T` must be what the kernel reads for `command`, without padding. Its pointers must be valid for what the command does.
+unsafe fn bpf<T>(command: libc::c_long, request: &T) -> io::Result<libc::c_int> {
     let request = std::ptr::from_ref(request);
     // SAFETY: the kernel reads as many bytes as said, all initialised, and takes the rest for zeros.
     let result = unsafe { libc::syscall(libc::SYS_bpf, command, request, size_of::<T>()) };
