@@ -1,6 +1,7 @@
 #!/bin/bash
-# Runs iperf3 from this manager of Docker Swarm to another node: on the hosts' network, on Docker's driver and on
-# this one, in turns. The other node must accept 5201/tcp and 5201/udp. IPERF3_IMAGE names another image with iperf3.
+# Runs iperf3 from this manager of Docker Swarm to another node: on the hosts' network, on Docker's driver, and on
+# this one without and with direct routing, in turns. The other node must accept 5201/tcp and 5201/udp.
+# IPERF3_IMAGE names another image with iperf3.
 set -euo pipefail
 export LC_ALL=C
 
@@ -16,11 +17,11 @@ if [[ $CLIENT_NODE == "$SERVER_NODE" ]]; then
     echo "$node is this node; name another one" >&2
     exit 2
 fi
-networks=(host docker ebpf)
+networks=(host docker ebpf direct)
 declare -A servers=(
     [host]=$(docker node inspect --format '{{with .ManagerStatus}}{{.Addr}}{{else}}{{.Status.Addr}}:0{{end}}' "$node" |
         sed 's/:[0-9]*$//; s/[][]//g')
-    [docker]=tasks.${stack}_docker-server [ebpf]=tasks.${stack}_ebpf-server
+    [docker]=tasks.${stack}_docker-server [ebpf]=tasks.${stack}_ebpf-server [direct]=tasks.${stack}_direct-server
 )
 
 remove() {
@@ -67,7 +68,7 @@ server_busy() {
 }
 
 row() {
-    printf '%-16s %-24s %-24s %s\n' "$@"
+    printf '%-16s %-20s %-20s %-20s %s\n' "$@"
 }
 
 trap remove EXIT
@@ -83,41 +84,46 @@ for network in "${networks[@]}"; do
         sleep 2
     done
 done
+# The agents probe the path once a second.
+sleep 3
 
-ratios=$(row ratio 'ebpf / docker' 'ebpf / host' 'docker / host')
-medians=$(row Gbit/s ebpf docker host)
-costs=$(row 'CPU s for a GB' ebpf docker host)
+ratios=$(row ratio 'ebpf / docker' 'ebpf / host' 'docker / host' 'direct / docker')
+medians=$(row Gbit/s ebpf docker host direct)
+costs=$(row 'CPU s for a GB' ebpf docker host direct)
 for case in 'one TCP stream:' 'writes of 1 MiB:--length 1M' '8 TCP streams:--length 1M --parallel 8' \
     '64-byte UDP:--udp --bitrate 0 --length 64'; do
     read -ra options <<<"${case#*:}"
     name=${case%%:*} runs='' rates=() times=()
     for ((round = 1; round <= rounds; round++)); do
         echo "$name: round $round of $rounds" >&2
-        for turn in 0 1 2; do
-            place=$(((round + turn) % 3)) began=$(busy)
+        for turn in 0 1 2 3; do
+            place=$(((round + turn) % 4)) began=$(busy)
             rates[place]=$(measure "${networks[place]}" --time "$seconds" "${options[@]}")
             times[place]=$(($(busy) - began))
         done
         runs+="${rates[*]} ${times[*]}"$'\n'
     done
     sleep 1
-    # Columns: three rates, three times of this host, three of the other.
+    # Columns: four rates, four times of this host, four of the other.
     for network in "${networks[@]}"; do
         logged=$(server_busy "$network")
         runs=$(paste <(printf %s "$runs") <(echo "$logged"))
     done
-    for column in 1 2 3; do
+    for column in 1 2 3 4; do
         gbits[column]=$(median "\$$column / 1e6" <<<"$runs")
-        cost[column]=$(median "(\$($column + 3) + \$($column + 6)) / 100 / (\$$column * $seconds / 8e6)" <<<"$runs")
+        cost[column]=$(median "(\$($column + 4) + \$($column + 8)) / 100 / (\$$column * $seconds / 8e6)" <<<"$runs")
     done
-    ratios+=$'\n'$(row "$name" "$(ratio 3 2 <<<"$runs")" "$(ratio 3 1 <<<"$runs")" "$(ratio 2 1 <<<"$runs")")
-    medians+=$'\n'$(row "$name" "${gbits[3]}" "${gbits[2]}" "${gbits[1]}")
-    costs+=$'\n'$(row "$name" "${cost[3]}" "${cost[2]}" "${cost[1]}")
+    ratios+=$'\n'$(row "$name" "$(ratio 3 2 <<<"$runs")" "$(ratio 3 1 <<<"$runs")" "$(ratio 2 1 <<<"$runs")" \
+        "$(ratio 4 2 <<<"$runs")")
+    medians+=$'\n'$(row "$name" "${gbits[3]}" "${gbits[2]}" "${gbits[1]}" "${gbits[4]}")
+    costs+=$'\n'$(row "$name" "${cost[3]}" "${cost[2]}" "${cost[1]}" "${cost[4]}")
     # On a full link, the headers of a tunnel cost 4 %.
     [[ $name != '8 TCP streams' ]] || is_full=$(awk "BEGIN { print (${gbits[3]} > 0.9 * ${gbits[1]} && ${gbits[2]} > 0.9 * ${gbits[1]}) }")
 done
 printf '%s\n\n' "$ratios" "$medians" "$costs"
-echo "docker is Docker's driver, ebpf this one. Ratios compare the received rates round by round: median (least-greatest)."
+echo "docker is Docker's driver, ebpf this one, and direct this one with the option direct-routing, which took this path:"
+overlay status --all | grep --word-regexp -e '^PEER' -e "${stack}_direct" || echo "unknown; run \`overlay doctor\`"
+echo "Ratios compare the received rates round by round: median (least-greatest)."
 echo "CPU is all processor time of both hosts, also for their other work."
 if ((is_full)); then
     echo "The limit is probably the link: both drivers are as fast as the hosts. Compare their processor time."

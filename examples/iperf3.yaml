@@ -1,5 +1,5 @@
-# Three iperf3 servers on one node and three idle clients on another: on the hosts' network, on Docker's driver and
-# on this one. iperf3.sh deploys it.
+# Four iperf3 servers on one node and four idle clients on another: on the hosts' network, on Docker's driver, and
+# on this one without and with direct routing. iperf3.sh deploys it.
 x-client: &client
   image: ${IPERF3_IMAGE:-networkstatic/iperf3}
   entrypoint: [sleep, infinity]
@@ -29,8 +29,11 @@ services:
   docker-server: {<<: *server, networks: [docker]}
   ebpf-client: {<<: *client, networks: [ebpf]}
   ebpf-server: {<<: *server, networks: [ebpf]}
+  direct-client: {<<: *client, networks: [direct]}
+  direct-server: {<<: *server, networks: [direct]}
 
 networks:
   host: {external: true}
   docker: {driver: overlay}
   ebpf: {driver: "overlay-ebpf:latest"}
+  direct: {driver: "overlay-ebpf:latest", driver_opts: {direct-routing: ""}}

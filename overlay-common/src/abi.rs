@@ -207,11 +207,15 @@ pub mod map {
     pub const SESSIONS: [&str; 2] = ["SESSION", "SESSION_NEW"];
     /// `LogKey` → `LogEntry`: the connections of endpoints with a policy, summed up.
     pub const FLOW_LOG: &str = "FLOW_LOG";
-    /// Index 0 → `u32` per CPU: 1 if the rules have allowed the copy of the present packet.
+    /// Index 0 → `u32` per CPU: 1 if a policy or the host's firewall has let the copy of the present packet pass.
     pub const TRIAL: &str = "TRIAL";
+    /// Prefix of `BlockKey` → `Subnet`: the subnets with direct routing.
+    pub const DIRECT_SUBNET: &str = "DIRECT_SUBNET";
+    /// `PathKey` → `Path`: how their packets reach each peer.
+    pub const DIRECT_PATH: &str = "DIRECT_PATH";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 55] = [
+    pub const ALL: [&str; 57] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -267,6 +271,8 @@ pub mod map {
         FLOW_LOG,
         TRIAL,
         BRIDGE_PORT,
+        DIRECT_SUBNET,
+        DIRECT_PATH,
     ];
 }
 

@@ -12,6 +12,7 @@ pub mod abi;
 pub mod address;
 pub mod cache;
 pub mod config;
+pub mod direct_routing;
 pub mod encryption;
 pub mod endpoint;
 pub mod event;

@@ -47,4 +47,7 @@ pub mod tc_index {
 
     /// The packet is a copy, which `to_container` checks against the rules and discards.
     pub const TRIAL: u16 = 0x0690;
+
+    /// The packet is a copy that tests the host's output rules. `to_underlay` discards it.
+    pub const OUTPUT_TRIAL: u16 = 0x06a0;
 }

@@ -49,6 +49,8 @@ impl PeerDeviceKey {
 pub const ENCAP_NATIVE: u32 = 1;
 /// [`Peer::encap`]: the kernel's collect-metadata vxlan device writes them.
 pub const ENCAP_DEVICE: u32 = 2;
+/// [`Peer::encap`]: the device writes them for containers' GSO packets of TCP, and the program for all others.
+pub const ENCAP_GSO_BY_DEVICE: u32 = 3;
 
 /// Bytes that VXLAN adds to an inner layer-3 packet on an IPv4 underlay: outer IPv4, UDP, VXLAN and
 /// inner Ethernet (RFC 7348).

@@ -33,6 +33,12 @@ pub enum Walk {
     Copied = 12,
     /// [Housekeeping](crate::reason::Reason::Housekeeping) of a container's kernel, which ends at the program.
     Consumed = 13,
+    /// Sent to a peer without a tunnel.
+    DirectSent = 14,
+    /// Received from a peer without a tunnel.
+    DirectReceived = 15,
+    /// A peer's probe for direct routing, sent back.
+    DirectProbe = 16,
     /// From a container to a VIP, sent on to a task.
     Balanced = 20,
     /// A task's reply, delivered with the VIP as its source.
@@ -77,7 +83,7 @@ pub enum Walk {
 
 impl Walk {
     /// Every walk, in the order of its number.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 36] = [
         Self::Local,
         Self::Encapsulated,
         Self::Device,
@@ -91,6 +97,9 @@ impl Walk {
         Self::Switched,
         Self::Copied,
         Self::Consumed,
+        Self::DirectSent,
+        Self::DirectReceived,
+        Self::DirectProbe,
         Self::Balanced,
         Self::BalancedReply,
         Self::Reset,
@@ -129,6 +138,9 @@ impl Walk {
             Self::Switched => "switched",
             Self::Copied => "copied",
             Self::Consumed => "consumed",
+            Self::DirectSent => "direct-sent",
+            Self::DirectReceived => "direct-received",
+            Self::DirectProbe => "direct-probe",
             Self::Balanced => "balanced",
             Self::BalancedReply => "balanced-answer",
             Self::Reset => "reset",

@@ -10,7 +10,7 @@ mod program;
 
 use aya_ebpf::{
     bindings::{
-        TC_ACT_SHOT,
+        TC_ACT_SHOT, TC_ACT_STOLEN,
         xdp_action::{XDP_DROP, XDP_PASS, XDP_TX},
     },
     macros::{cgroup_sock, cgroup_sock_addr, classifier, xdp},
@@ -28,6 +28,7 @@ use crate::{
     program::{
         TcFrame,
         count::{report, traffic},
+        forward::offload,
         hook::{
             self, socket,
             to_container::{self, Outcome},
@@ -105,7 +106,12 @@ fn from_dns(context: TcContext) -> Action {
 /// TC egress of the host's Ethernet devices.
 #[classifier]
 fn to_underlay(context: TcContext) -> Action {
-    run_without_slots(context, Hook::ToUnderlay, hook::to_underlay::decide)
+    let frame = Frame(Skb::new(context));
+    if offload::ends_trial(&frame) {
+        // Unlike a drop, that counts as no error of the device.
+        return TC_ACT_STOLEN;
+    }
+    run_without_slots(frame, Hook::ToUnderlay, hook::to_underlay::decide)
 }
 
 /// TC ingress of a device whose packets have no Ethernet header.
@@ -219,7 +225,7 @@ fn run<S: Default + 'static>(
     hook: Hook,
     decide: impl FnOnce(&mut TcFrame, &mut S, &mut Index) -> Result<Verdict, Reason>,
 ) -> Action {
-    run_without_slots(context, hook, |frame| {
+    run_without_slots(Frame(Skb::new(context)), hook, |frame| {
         // SAFETY: this consumes the program's context, so it is the only call. Programs send copies only to endpoints and to
         // the vxlan device, where none of these hooks runs.
         let (slots, index) = unsafe { state::borrow() }?;
@@ -250,11 +256,10 @@ fn run_at_bridge_port(
 /// Runs a TC program. An error is the reason to drop the packet.
 #[inline(always)]
 fn run_without_slots(
-    context: TcContext,
+    mut frame: TcFrame,
     hook: Hook,
     decide: impl FnOnce(&mut TcFrame) -> Result<Verdict, Reason>,
 ) -> Action {
-    let mut frame = Frame(Skb::new(context));
     let length = frame.0.length();
     match decide(&mut frame) {
         Ok(verdict) => carry_out(&mut frame, verdict, hook, length),

@@ -12,7 +12,7 @@ use overlay_tests::{
     reach::{self, Kernel},
     service::{BY_PACKETS, published},
     swarm::AGREED,
-    traffic::sockets,
+    traffic::{Connection, sockets},
 };
 
 /// The host outside of the swarm.
@@ -224,4 +224,38 @@ fn the_host_reaches_a_task_whose_internal_network_came_first() {
         .connect(([127, 0, 0, 1], 8080), sockets::TIMEOUT);
 
     assert!(is_answered(&stream.expect("a connection")));
+}
+
+#[test]
+fn a_task_sends_even_segments_to_the_outside() {
+    let (swarm, task) = scene(&["8080:80", "mode=host,published=8081,target=80"]);
+    let outside = swarm[OUTSIDE].namespace();
+    let [server, inside] =
+        [outside, task.namespace()].map(|it| it.listen("0.0.0.0:80").expect("a server"));
+    // The MSS of 1399 without the timestamps, instead of 1398 for the MTU.
+    let check = |connection: &Connection, tasks_end: &TcpStream| {
+        connection.exchange_bytes(10_000).expect("data");
+        assert_eq!(
+            socket2::SockRef::from(tasks_end).tcp_mss().expect("an MSS"),
+            1387
+        );
+    };
+
+    let upload = Connection::open(
+        task.namespace(),
+        (swarm[OUTSIDE].machine().address(), 80),
+        &server,
+    )
+    .expect("a connection");
+    check(&upload, &upload.client);
+    for (place, port) in [(0, 8080), (1, 8080), (1, 8081)] {
+        let mut opened = None;
+        eventually(AGREED, "the port answers", || {
+            opened =
+                Connection::open(outside, (swarm[place].machine().address(), port), &inside).ok();
+            opened.is_some()
+        });
+        let download = opened.expect("a connection");
+        check(&download, &download.server);
+    }
 }

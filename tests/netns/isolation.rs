@@ -10,6 +10,7 @@ use anyhow::Result;
 use overlay_tests::{
     Container, Counters, Host, KernelHost, Namespace, Session, StaticConfig, Underlay, Wiring,
     cluster::{self, Guest},
+    direct_routing::await_reason,
     kernel_vxlan::KernelNetwork,
     link,
     static_config::{Network, Node},
@@ -56,10 +57,10 @@ impl Member {
 }
 
 impl TwinNetworks {
-    fn new() -> Self {
+    fn new(change: fn(Network) -> Network) -> Self {
         let (session, underlay) =
             Underlay::for_test(&["a", "b"], Wiring::direct()).expect("an underlay");
-        let config = config(&underlay);
+        let config = config(&underlay, change);
         let start = |place: usize| Host::for_test(&session, &underlay.machines()[place], &config);
         let [a, b] = [0, 1].map(|place| start(place).expect("a host"));
         let containers = NETWORKS
@@ -75,7 +76,7 @@ impl TwinNetworks {
     }
 }
 
-fn config(underlay: &Underlay) -> StaticConfig {
+fn config(underlay: &Underlay, change: fn(Network) -> Network) -> StaticConfig {
     let nodes = underlay
         .machines()
         .iter()
@@ -87,17 +88,31 @@ fn config(underlay: &Underlay) -> StaticConfig {
         })
     });
     let networks = (4096..).zip(NETWORKS);
-    let networks =
-        networks.map(|(vni, name)| Network::new(name, vni, &["10.1.0.0/24", "fd00:1::/64"]));
+    let networks = networks
+        .map(|(vni, name)| change(Network::new(name, vni, &["10.1.0.0/24", "fd00:1::/64"])));
     StaticConfig::new(nodes.collect(), networks.collect()).audit_interval("1h")
 }
 
 #[test]
 fn networks_with_the_same_addresses_are_isolated() {
-    let twins = TwinNetworks::new();
+    let twins = TwinNetworks::new(|network| network);
     networks_with_the_same_addresses_work_side_by_side(&twins);
     a_datagram_reaches_its_own_network_only(&twins);
     an_address_that_only_another_network_has_does_not_answer(&twins);
+}
+
+#[test]
+fn networks_with_the_same_addresses_get_no_direct_routing() {
+    let twins = TwinNetworks::new(Network::direct_routing);
+    await_reason(&twins.a, "b", "overlaps one of network");
+
+    networks_with_the_same_addresses_work_side_by_side(&twins);
+    assert_eq!(
+        Counters::of(&twins.a)
+            .expect("counters")
+            .walk("direct-sent"),
+        0
+    );
 }
 
 fn networks_with_the_same_addresses_work_side_by_side(twins: &TwinNetworks) {

@@ -19,6 +19,7 @@ mod lifecycle;
 mod loopback_names;
 mod modes;
 mod mtu;
+mod offload;
 mod outside;
 mod pinned;
 mod program_log;

@@ -8,7 +8,12 @@ use serde::Deserialize;
 use crate::Host;
 
 /// What the node itself handles. Its amount depends on the kernels of the containers.
-const ANSWERS: [&str; 3] = ["arp-answered", "neighbour-answered", "consumed"];
+const ANSWERS: [&str; 4] = [
+    "arp-answered",
+    "direct-probe",
+    "neighbour-answered",
+    "consumed",
+];
 
 /// The drops as which releases before 0.5.0 count `consumed` packets.
 const CHATTER: [&str; 3] = ["multicast", "neighbour-ignored", "own-address-check"];

@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod container;
 pub mod counters;
 pub mod debian;
+pub mod direct_routing;
 pub mod esp;
 pub mod host;
 pub mod interrupt;

@@ -67,7 +67,17 @@ pub struct Network(Value);
 
 impl Network {
     pub fn new(name: &str, vni: u32, subnets: &[&str]) -> Self {
-        Self(json!({ "name": name, "vni": vni, "subnets": subnets }))
+        let network = Self(json!({ "name": name, "vni": vni, "subnets": subnets }));
+        if crate::direct_routing::is_everywhere() {
+            network.direct_routing()
+        } else {
+            network
+        }
+    }
+
+    #[must_use]
+    pub fn direct_routing(self) -> Self {
+        Self(set(self.0, "direct_routing", true))
     }
 
     #[must_use]
@@ -77,7 +87,10 @@ impl Network {
 
     /// The test must add the keys: see [`StaticConfig::external_keys`].
     #[must_use]
-    pub fn encrypted(self) -> Self {
+    pub fn encrypted(mut self) -> Self {
+        if let Some(keys) = self.0.as_object_mut() {
+            keys.remove("direct_routing");
+        }
         Self(set(self.0, "encrypted", true))
     }
 

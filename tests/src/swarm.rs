@@ -246,6 +246,12 @@ impl Swarm {
     pub fn network(&self, name: &str, options: &[&str]) -> Result<()> {
         let mut arguments = vec!["network", "create", "--attachable"];
         arguments.extend(options);
+        let needs_tunnel = options
+            .iter()
+            .any(|it| it.contains("encrypted") || it.contains("ingress"));
+        if crate::direct_routing::is_everywhere() && !needs_tunnel {
+            arguments.push("--opt=direct-routing");
+        }
         arguments.push(name);
         self.hosts[0].overlay(&arguments).map(drop)
     }

@@ -45,7 +45,7 @@ pub struct Wiring {
     pub mtu: u32,
     /// What every interface does with aggregates.
     pub offloads: Offloads,
-    /// `true`: the first host is connected to the switch by the network cards of a guest of `cargo xtask vm`.
+    /// `true`: the first host is connected to the switch, or to the other host, by the network cards of a guest of `cargo xtask vm`.
     pub cards: bool,
 }
 
@@ -58,6 +58,8 @@ pub enum Offloads {
     Off,
     /// The sender splits them, and the receiver merges packets (GRO).
     Gro,
+    /// Only those of plain TCP pass whole. The switch splits and merges those of VXLAN.
+    PlainTso,
     /// As with network cards: besides, checksums are complete on the wire, and a receiver gets its packets in batches.
     Card,
 }
@@ -102,7 +104,7 @@ impl Wiring {
 
     /// Whether the host at this place has a card of the guest in place of a veth.
     fn has_card(self, place: usize) -> bool {
-        self.cards && place == 0
+        self.cards && (place == 0 || self.shape == Shape::Direct)
     }
 }
 
@@ -265,6 +267,9 @@ fn join_directly(machines: &[Machine], wiring: Wiring) -> Result<()> {
     let [one, other] = machines else {
         anyhow::bail!("a direct underlay joins two hosts, not {}", machines.len());
     };
+    if wiring.cards {
+        return cards::join([(&one.namespace, DEVICE), (&other.namespace, DEVICE)]);
+    }
     one.namespace.ip(&[format!(
         "link add {DEVICE} mtu {mtu} type veth peer name {DEVICE} mtu {mtu} netns {peer}",
         mtu = wiring.mtu,
@@ -307,11 +312,51 @@ fn join_by_switch(
         let features = match wiring.offloads {
             // The switch passes each frame on as it is.
             Offloads::Card => "tx off gro off",
-            other @ (Offloads::On | Offloads::Off | Offloads::Gro) => other.features(),
+            other @ (Offloads::On | Offloads::Off | Offloads::Gro | Offloads::PlainTso) => {
+                other.features()
+            }
         };
         set_features(&switch, &format!("to-{}", machine.name), features)?;
     }
+    if wiring.offloads == Offloads::PlainTso {
+        split_tunnels(&switch, machines)?;
+    }
     Ok(switch)
+}
+
+/// A veth only merges packets if its peer has no TSO at all. So VXLAN crosses the switch through a pair of its own.
+fn split_tunnels(switch: &Namespace, machines: &[Machine]) -> Result<()> {
+    let [one, other] = machines else {
+        anyhow::bail!("this underlay joins two hosts, not {}", machines.len());
+    };
+    // GRO needs a socket at the tunnel's port.
+    switch
+        .ip(&[4788, 4789]
+            .map(|port| format!("link add gro{port} up type vxlan id 1 dstport {port}")))?;
+    switch.ip(&[
+        format!(
+            "link add split-{} up type veth peer name split-{}",
+            one.name, other.name
+        ),
+        format!("link set split-{} up", other.name),
+    ])?;
+    // It stands for a real switch. Without the module, there is nothing to turn off.
+    let _missing = switch.sysctl("net.bridge.bridge-nf-call-iptables", "0");
+    for Machine { name, .. } in machines {
+        set_features(switch, &format!("split-{name}"), Offloads::Gro.features())?;
+        for (from, to) in [("to", "split"), ("split", "to")] {
+            let chain = format!(
+                "type filter hook ingress device {from}-{name} priority 0; udp dport 4788-4789 fwd to {to}-{name};"
+            );
+            switch.exec(
+                "nft",
+                &[&format!(
+                    "table netdev nic {{ chain {from}-{name} {{ {chain} }}; }}"
+                )],
+            )?;
+        }
+    }
+    Ok(())
 }
 
 fn address(machine: &Machine, wiring: Wiring, place: usize) -> Result<()> {
@@ -377,7 +422,7 @@ impl Offloads {
     /// As `ethtool -K` takes them.
     fn features(self) -> &'static str {
         match self {
-            Self::On => "",
+            Self::On | Self::PlainTso => "",
             Self::Off => "tso off gso off gro off",
             Self::Gro => "tso off gro on",
             Self::Card => "tx off gro on",

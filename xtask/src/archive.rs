@@ -103,6 +103,13 @@ impl Archive {
         self.unpack_fetched(root, |_| true)
     }
 
+    /// The same with the backports of Debian 13.
+    pub(crate) fn unpack_backports(&self, names: &[&str], root: &Path) -> Result<()> {
+        let _lock = workspace::lock(APT)?;
+        self.download_with_dependencies(names, NEWER)?;
+        self.unpack_fetched(root, |_| true)
+    }
+
     /// Unpacks the newest versions of programs for this machine into `root`, with all their dependencies but the C
     /// library.
     pub(crate) fn unpack_tools(&self, names: &[&str], root: &Path) -> Result<()> {
@@ -202,7 +209,11 @@ fn sources_list(is_next: bool) -> String {
     let targets = process::output(targets).unwrap_or_default();
     let debian = mirror(&targets, "Debian").unwrap_or(MIRROR);
     let security = mirror(&targets, "Debian-Security").unwrap_or(SECURITY);
-    let next = [(debian, NEXT), (security, "trixie-security")];
+    let next = [
+        (debian, NEXT),
+        (debian, NEWER),
+        (security, "trixie-security"),
+    ];
     let lines = [
         (debian, "bookworm"),
         (debian, "bookworm-updates"),

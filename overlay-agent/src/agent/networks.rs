@@ -7,8 +7,8 @@ use overlay_api::{
     types::{NetworkCreate, NetworkCreated, NetworkUpdate},
 };
 use overlay_cluster::state::{
-    Change, CreateNetwork, Family, Reply, adopt_encrypted, check_node_options,
-    only_docker_encrypts, without_effect,
+    Change, CreateNetwork, Family, Reply, adopt_encrypted, check_direct_routing,
+    check_node_options, encrypted, only_docker_encrypts, without_effect,
 };
 use overlay_model::{
     ClusterNetwork, ClusterService, NetworkId, NodeId, SHORT_ID, policy::Direction, spelling,
@@ -30,6 +30,9 @@ impl Agent {
         let families = families.into_iter().filter(|(_, is_wanted)| *is_wanted);
         let families = families.map(|(family, _)| family).collect();
         check_node_options(&call.options)
+            .and_then(|()| {
+                check_direct_routing(&call.options, encrypted(&call.options)?, call.ingress)
+            })
             .map_err(|refusal| ApiError::bad_request(refusal.to_string()))?;
         let warnings = [
             without_effect(&call.options),
@@ -71,13 +74,14 @@ impl Agent {
         }
     }
 
-    /// Has the managers change the policy of a network. Only on a manager.
+    /// Has the managers change the policy or the direct routing of a network. Only on a manager.
     pub(crate) async fn update_network(
         &self,
         call: NetworkUpdate,
     ) -> Result<ClusterNetwork, ApiError> {
         let access = self.manager()?;
-        let network = find_network(&access, &call.name)?.id;
+        let known = find_network(&access, &call.name)?;
+        let network = known.id;
         let mut options = call.options;
         for direction in Direction::BOTH {
             if let Some(list) = options.remove(direction.label()) {
@@ -86,8 +90,10 @@ impl Agent {
         }
         let set = options
             .iter()
-            .filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
-        check_node_options(&set.collect())
+            .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
+            .collect();
+        check_node_options(&set)
+            .and_then(|()| check_direct_routing(&set, known.encrypted, known.ingress))
             .map_err(|refusal| ApiError::bad_request(refusal.to_string()))?;
         access
             .change(Change::UpdateNetwork { network, options })

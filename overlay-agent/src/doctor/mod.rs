@@ -7,6 +7,7 @@ pub(crate) mod all_nodes;
 mod bridge;
 mod cluster;
 mod datapath;
+mod direct_routing;
 mod docker_swarm;
 mod encryption;
 pub(crate) mod engine;
@@ -167,6 +168,7 @@ fn this_host(
     checks.push(underlay::routes(shared));
     checks.push(underlay::encapsulation(shared));
     checks.extend(offload::cards(shared));
+    checks.extend(direct_routing::checks(shared));
     checks.extend(underlay::ipsec(shared));
     checks.push(underlay::ports(shared));
     checks.extend(taken_ports::check(shared));

@@ -1,12 +1,19 @@
 //! Network cards that leave the splitting of tunnel packets to the processor.
 
-use std::{collections::BTreeSet, fs, path::Path};
+use std::collections::BTreeSet;
 
 use overlay_api::types::Check;
-use overlay_kernel::netlink::{Feature, feature};
+use overlay_config::Cluster;
+use overlay_datapath::control::planner::direct_routing;
 
 use super::{ok, warn};
-use crate::{plumbing::interface_name, shared::Shared};
+use crate::{
+    plumbing::{
+        interface_name,
+        nics::{Nic, below},
+    },
+    shared::Shared,
+};
 
 /// `examples/iperf3.sh` looks for it.
 const NAME: &str = "tunnel offload";
@@ -16,46 +23,53 @@ const WITH_ONE_PORT: [&str; 5] = ["be2net", "bnxt_en", "enic", "fm10k", "mlx4_co
 
 const OF_VMXNET3: [u16; 2] = [4789, 8472];
 
-#[derive(Debug, Eq, Ord, PartialEq, PartialOrd)]
-struct Card {
-    name: String,
-    driver: String,
-    splits_tunnels: bool,
-}
-
 pub(super) fn cards(shared: &Shared) -> Vec<Check> {
     let routes = &shared.summary().underlay_routes;
     let devices: BTreeSet<u32> = routes.values().map(|route| route.ifindex).collect();
-    let cards: BTreeSet<Card> = devices
+    let cards: BTreeSet<Nic> = devices
         .into_iter()
         .flat_map(|it| below(&interface_name(it)))
         .collect();
     let settings = &shared.settings;
-    let check = |card| judge(card, settings.port, settings.docker.is_for_swarm);
+    let advice = advice(shared);
+    let check = |card: &Nic| {
+        let mut check = judge(card, settings.port, settings.docker.is_for_swarm)?;
+        if let Some(advice) = advice.as_ref().filter(|_| card.splits_tcp) {
+            check.detail = format!("{}; {advice}", check.detail);
+        }
+        Some(check)
+    };
     cards.iter().filter_map(check).collect()
 }
 
-/// The device itself, or the cards of a bond, a VLAN or a bridge.
-fn below(name: &str) -> Vec<Card> {
-    let directory = Path::new("/sys/class/net").join(name);
-    let card = || {
-        let driver = fs::read_link(directory.join("device/driver")).ok()?;
-        let ifindex = nix::net::if_::if_nametoindex(name).ok()?;
-        Some(Card {
-            name: name.to_owned(),
-            driver: driver.file_name()?.to_str()?.to_owned(),
-            splits_tunnels: feature(ifindex, "tx-udp_tnl-segmentation").ok()? == Feature::On,
-        })
+/// Suggests direct routing if a peer and a network could have it.
+fn advice(shared: &Shared) -> Option<String> {
+    let is_near = |(peer, route)| {
+        direct_routing::check_route(peer, Some(route), shared.settings.encap).is_ok()
     };
-    let entries = fs::read_dir(&directory).into_iter().flatten().flatten();
-    let lower =
-        entries.filter_map(|it| Some(below(it.file_name().to_str()?.strip_prefix("lower_")?)));
-    lower.flatten().chain(card()).collect()
+    let has_neighbour = shared
+        .summary()
+        .underlay_routes
+        .iter()
+        .map(|(peer, route)| (*peer, route))
+        .any(is_near);
+    let desired = shared.desired();
+    let known = desired
+        .networks
+        .iter()
+        .find(|it| !it.encrypted && !it.ingress && !it.has_direct_routing())?;
+    let name = &known.network.name;
+    let how = if let Cluster::Static(_) = shared.settings.cluster {
+        format!("set `direct_routing: true` for network {name} on all nodes")
+    } else {
+        format!("run `overlay network update --opt direct-routing {name}` on a manager")
+    };
+    has_neighbour.then(|| format!("for faster TCP to the nodes on this link, {how}"))
 }
 
-fn judge(card: &Card, port: u16, is_beside_docker: bool) -> Option<Check> {
+fn judge(card: &Nic, port: u16, is_beside_docker: bool) -> Option<Check> {
     const COST: &str = "a stream may only have half the speed of Docker's driver";
-    let Card { name, driver, .. } = card;
+    let Nic { name, driver, .. } = card;
     if !card.splits_tunnels {
         let detail = format!(
             "{name} ({driver}) has none, so the processor splits the packets of any overlay network"
@@ -101,9 +115,10 @@ mod tests {
             ("bnxt_en", true, 4789, false, None),
             ("mlx5_core", true, 4788, true, None),
         ] {
-            let card = Card {
+            let card = Nic {
                 name: "eth0".to_owned(),
                 driver: driver.to_owned(),
+                splits_tcp: true,
                 splits_tunnels,
             };
             let verdict = judge(&card, port, is_beside_docker).map(|check| check.verdict);

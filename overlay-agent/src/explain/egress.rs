@@ -3,10 +3,13 @@
 use overlay_config::Cluster;
 use overlay_datapath::{
     bpf::KernelInspector,
-    control::{Hook, Inspect as _, Key, OperationError, Program, Row, planner},
+    control::{
+        Hook, Inspect as _, Key, OperationError, Program, Row,
+        planner::{self, direct_routing::Obstacle},
+    },
 };
 use overlay_kernel::netlink::Socket;
-use overlay_model::{Encap, InterfaceEntry, PeerEntry, PeerId, Place, RouteEntry, chain};
+use overlay_model::{Encap, InterfaceEntry, PeerEntry, PeerId, Place, Protocol, RouteEntry, chain};
 
 use super::{delivery, ipsec, outside, query::Query, service, steps::Steps, switch};
 use crate::{doctor, plumbing::TUNNEL_NAME, shared::Shared};
@@ -261,6 +264,15 @@ fn send(
             );
         }
     }
+    let path = direct_path(shared, query, peer);
+    match &path {
+        Some(Err(reason)) => steps.note("direct routing", format!("not used, because {reason}")),
+        Some(Ok(())) if query.port.is_none() => steps.note(
+            "direct routing",
+            "TCP is sent to the node's MAC address without a tunnel",
+        ),
+        Some(Ok(())) | None => {}
+    }
     if is_encrypted || peer.encap == Encap::Device {
         match socket.find_link(TUNNEL_NAME) {
             Ok(Some(link)) if link.is_up() => {
@@ -276,6 +288,13 @@ fn send(
                 );
             }
         }
+    } else if path == Some(Ok(())) && query.port.is_some() {
+        steps.pass(
+            "encapsulation",
+            "none: sent to the node's MAC address (direct routing)",
+        );
+    } else if peer.is_gso_by_device {
+        steps.pass("encapsulation", format!("done by the eBPF program; for GSO packets by {TUNNEL_NAME}, if the host's output rules allow it"));
     } else {
         steps.pass("encapsulation", "done by the eBPF program");
     }
@@ -291,6 +310,23 @@ fn send(
     }
     note_mtu(shared, query, (peer, is_encrypted), steps);
     true
+}
+
+/// `None` if direct routing is not for this packet.
+fn direct_path(shared: &Shared, query: &Query, peer: &PeerEntry) -> Option<Result<(), Obstacle>> {
+    let subnet = query.network.subnet_of(query.destination.address)?;
+    let is_eligible = shared
+        .desired()
+        .network_by_vni(query.network.vni)?
+        .has_direct_routing()
+        && subnet.contains(&query.source.address)
+        && query.port.is_none_or(|it| it.protocol == Protocol::Tcp);
+    shared
+        .peer_paths
+        .lock()
+        .get(&(subnet, peer.remote))
+        .filter(|_| is_eligible)
+        .cloned()
 }
 
 fn note_mtu(

@@ -18,7 +18,10 @@ use overlay_kernel::{
 };
 use overlay_model::{EncryptionMark, UnderlayRoute};
 
-use super::{docker_gateway, docker_ranges, is_our_name};
+use super::{
+    docker_gateway, docker_ranges, is_our_name,
+    nics::{self, Nic},
+};
 
 /// Capacity of the table of own addresses.
 const MAX_ADDRESSES: usize = 1024;
@@ -50,7 +53,7 @@ impl KernelUnderlay {
         source: IpAddr,
         destination: IpAddr,
         treatment: Treatment,
-        devices: &mut BTreeMap<u32, Link>,
+        devices: &mut BTreeMap<u32, (Link, Vec<Nic>)>,
     ) -> Result<Option<UnderlayRoute>, netlink::Error> {
         // If the lookup fails, a packet would be refused as well.
         let Ok(resolved) = self.socket.lookup(destination, Some(source)) else {
@@ -60,11 +63,15 @@ impl KernelUnderlay {
             return Ok(None);
         }
         let ifindex = resolved.ifindex;
-        let link = match devices.get(&ifindex) {
-            Some(link) => link,
+        let (link, nics) = match devices.get(&ifindex) {
+            Some(known) => known,
             None => match self.socket.link_by_index(ifindex) {
                 Err(error) if error.is_not_found() => return Ok(None),
-                link => devices.entry(ifindex).or_insert(link?),
+                link => {
+                    let link = link?;
+                    let nics = nics::below(&link.name);
+                    devices.entry(ifindex).or_insert((link, nics))
+                }
             },
         };
         // The route may be gone by now; its removal triggers another refresh.
@@ -81,6 +88,7 @@ impl KernelUnderlay {
             outbound: treatment.outbound,
             inbound: treatment.inbound,
             is_esp_in_udp: self.encryption.force_udp,
+            only_offloads_device: nics.iter().any(Nic::only_offloads_device),
         }))
     }
 }

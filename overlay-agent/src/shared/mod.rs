@@ -21,7 +21,7 @@ use overlay_api::types::{AuditSummary, EncryptionStatus};
 use overlay_config::Settings;
 use overlay_datapath::{
     bpf::{self, Features, KernelInspector, Pins},
-    control::{Table, Tables, XdpStatus},
+    control::{Table, Tables, XdpStatus, planner::direct_routing::Obstacle},
 };
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{
@@ -42,6 +42,9 @@ use crate::{plumbing::KernelTraffic, problems::Problems};
 
 /// How long this node stops asking for spare addresses after the managers had none.
 const SCARCE: Duration = Duration::from_secs(15);
+
+/// Whether direct routing is in use, by subnet and by the peer's underlay address.
+pub(crate) type PeerPaths = BTreeMap<(IpNet, IpAddr), Result<(), Obstacle>>;
 
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -77,6 +80,8 @@ pub(crate) struct Shared {
     encryption: RwLock<Option<EncryptionStatus>>,
     /// The nodes with which the current keys are in use in both directions. Written by the encryption task.
     pub(crate) partners: Mutex<BTreeSet<NodeId>>,
+    /// Written by the task that probes them.
+    pub(crate) peer_paths: Mutex<PeerPaths>,
 }
 
 /// The state of the tables, in numbers.
@@ -161,6 +166,7 @@ impl Shared {
             summary: RwLock::default(),
             encryption: RwLock::default(),
             partners: Mutex::default(),
+            peer_paths: Mutex::default(),
         }
     }
 

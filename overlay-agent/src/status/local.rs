@@ -10,13 +10,13 @@ use overlay_api::{
     types::{
         AttachKind, AuditSummary, Balancing, DropCount, EndpointInfo, EndpointState, FlowOwner,
         MapUse, MissingFeature, Mode, NameServer, NamesStatus, NetworkContainer, NetworkInfo,
-        NetworkPeer, ProblemInfo, Stats, Status, WalkCount,
+        NetworkPeer, PeerPath, ProblemInfo, Stats, Status, WalkCount,
     },
 };
 use overlay_config::{Cluster, Settings};
 use overlay_datapath::{
     bpf::{self, ABI_VERSION, AttachMode, Counters, Features, map_name},
-    control::Table,
+    control::{Table, planner::direct_routing::Obstacle},
 };
 use overlay_model::{
     Attachment, ClusterNetwork, DnsCounts, Exact, NamespaceId, Network, Node, Place, Protocol,
@@ -75,6 +75,7 @@ pub(crate) fn waiting(agent: &Agent, locked: bool) -> Status {
         programmed_ms: 0,
         maps: Vec::new(),
         flow_owners: Vec::new(),
+        direct_routing: Vec::new(),
         audit: AuditSummary::default(),
         missing_features: missing(features),
         names: None,
@@ -140,6 +141,10 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         programmed_ms: u64::try_from(summary.programmed.as_millis()).unwrap_or(u64::MAX),
         maps: maps.collect(),
         flow_owners: flow_owners(shared),
+        direct_routing: peer_paths(shared)
+            .into_iter()
+            .map(|(path, _)| path)
+            .collect(),
         audit: summary.audit,
         missing_features: missing(features),
         names: names(shared),
@@ -151,6 +156,26 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         problems: problems(&shared.problems),
         cluster: None,
     }
+}
+
+/// The paths of direct routing, each with what keeps it in the tunnel.
+pub(crate) fn peer_paths(shared: &Shared) -> Vec<(PeerPath, Option<Obstacle>)> {
+    let (desired, paths) = (shared.desired(), shared.peer_paths.lock().clone());
+    let described = paths.into_iter().filter_map(|((subnet, peer), path)| {
+        let mut networks = desired.networks.iter().filter(|it| it.has_direct_routing());
+        let known = networks.find(|it| it.network.subnets.contains(&subnet))?;
+        let described = PeerPath {
+            node: desired.node_at(peer)?.name.clone(),
+            network: known.network.name.clone(),
+            subnet: subnet.to_string(),
+            direct: path.is_ok(),
+            reason: path
+                .as_ref()
+                .map_or_else(ToString::to_string, |()| "probes return".to_owned()),
+        };
+        Some((described, path.err()))
+    });
+    described.collect()
 }
 
 /// Those who had most entries in the table of connections at the last sweep.

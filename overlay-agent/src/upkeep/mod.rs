@@ -10,6 +10,7 @@
 //! | `sockets` | backends that are gone | terminated sockets in containers |
 //! | `groups` | the ring buffer of membership reports | the multicast groups of endpoints |
 //! | `captures` | the host's packet sockets | packets that pass the host ends at which somebody captures |
+//! | `direct_routing` | time | probes, and the maps of direct routing |
 //! | `drops` | the ring buffer of sampled drops | events for `overlay monitor` |
 //! | `dns` | DNS queries of containers; changes of endpoints | replies |
 
@@ -17,6 +18,7 @@ mod audit;
 mod captures;
 mod conntrack;
 pub(crate) mod data_directory;
+mod direct_routing;
 pub(crate) mod dns;
 mod drops;
 mod firewall;
@@ -109,6 +111,7 @@ pub(crate) async fn start(
         "sockets",
         sockets::terminate_sockets(gone_backends, shared()),
     );
+    tasks.spawn("direct routing", direct_routing::probe(shared()));
     tasks.spawn("drops", drops::report(ring, events, shared()));
     tasks.spawn(
         "DNS",

@@ -26,13 +26,7 @@ pub fn least_inner_mtu(protection: Protection) -> u32 {
 
 /// Largest inner layer-3 packet for a peer, bytes. `outer`: MTU of the path.
 #[inline(always)]
-pub fn to_peer(peer: &peer::Peer, outer: u32, protection: Protection) -> u32 {
-    to_peer_of(peer.remote.is_v4(), peer, outer, protection)
-}
-
-/// The same if its family is known.
-#[inline(always)]
-pub fn to_peer_of(is_v4: bool, peer: &peer::Peer, outer: u32, protection: Protection) -> u32 {
+pub fn to_peer(is_v4: bool, peer: &peer::Peer, outer: u32, protection: Protection) -> u32 {
     let outer = match protection {
         Protection::Plain => outer,
         Protection::Encrypted => outer.saturating_sub(peer.before_esp),

@@ -23,6 +23,7 @@ pub(crate) mod config;
 pub(crate) mod contact;
 pub(crate) mod counter;
 pub(crate) mod detour;
+pub(crate) mod direct_routing;
 pub(crate) mod endpoint;
 pub(crate) mod event;
 pub(crate) mod flow;
@@ -44,6 +45,7 @@ pub(crate) mod state;
 pub(crate) mod switch;
 pub(crate) mod traffic;
 pub(crate) mod transit;
+pub(crate) mod trial;
 
 /// Ignores a result. Nothing can be done about a failure; the callers say what it costs.
 #[inline(always)]

@@ -5,7 +5,7 @@ use core::ptr;
 use aya_ebpf::{
     bindings::{BPF_F_NO_PREALLOC, BPF_NOEXIST},
     macros::map,
-    maps::{Array, HashMap, LpmTrie, LruHashMap, PerCpuArray, lpm_trie::Key},
+    maps::{Array, HashMap, LpmTrie, LruHashMap, lpm_trie::Key},
 };
 use overlay_common::{
     address::Address,
@@ -38,10 +38,6 @@ static RULE_EPOCH: Array<u32> = Array::pinned(EPOCHS, 0);
 #[map]
 static FLOW_LOG: LruHashMap<LogKey, LogEntry> = LruHashMap::pinned(16384, 0);
 
-/// Pinned, because `to_container` is loaded apart from the programs that ask it.
-#[map]
-static TRIAL: PerCpuArray<u32> = PerCpuArray::pinned(1, 0);
-
 /// The key for a lookup in a trie, with the layout of [`Key`].
 #[repr(C)]
 #[derive(FromZeros)]
@@ -57,20 +53,6 @@ impl<K> TrieKey<K> {
         // SAFETY: the same layout, as both keys consist of bytes.
         unsafe { &*ptr::from_ref(self).cast() }
     }
-}
-
-/// Notes whether `to_container` would have delivered the copy that it got on trial.
-#[inline(always)]
-pub(crate) fn set_passed(has_passed: bool) {
-    if let Some(entry) = TRIAL.get_ptr_mut(0) {
-        // SAFETY: the entry is this CPU's.
-        unsafe { entry.write_volatile(has_passed.into()) };
-    }
-}
-
-#[inline(always)]
-pub(crate) fn has_passed() -> bool {
-    TRIAL.get(0).is_some_and(|entry| *entry != 0)
 }
 
 #[inline(always)]

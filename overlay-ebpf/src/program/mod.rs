@@ -16,7 +16,7 @@
 pub(crate) mod cache;
 mod conntrack;
 pub(crate) mod count;
-mod forward;
+pub(crate) mod forward;
 pub(crate) mod hook;
 mod mesh;
 mod nat;

@@ -20,7 +20,7 @@ use overlay_ebpf::{
 use super::{
     TcFrame,
     forward::{
-        deliver,
+        deliver, direct,
         encapsulate::{self, Tunnel},
         group::{self, Fanout},
         next_hop, oversize, path, sources,
@@ -89,6 +89,10 @@ pub(super) fn decide<const IS_UNDERLAY: bool>(
         };
         classify(frame, received)
     })?;
+    if IS_UNDERLAY && matches!(step, Step::Mesh) && origin.peer == 0 && !origin.is_through_host {
+        direct::receive(frame, origin, step)?;
+    }
+    barrier();
     let mesh = &mut slots.mesh;
     match step {
         Step::Done(decided) => {
@@ -152,6 +156,8 @@ fn to_endpoint<const IS_UNDERLAY: bool>(
             return Err(Reason::ForeignSender);
         }
         Walk::Decrypted
+    } else if IS_UNDERLAY && origin.is_direct {
+        Walk::DirectReceived
     } else if IS_UNDERLAY {
         Walk::Decapsulated
     } else {

@@ -1,9 +1,10 @@
-//! Lowers the MSS that a container announces. `advmss` on its routes would do the same, but scripts read the last word of `ip route`,
+//! Lowers the MSS that a container announces, and the one that it hears from the outside.
+//! `advmss` on its routes would do the same, but scripts read the last word of `ip route`,
 //! and a fixed value would outlast a change of the MTU.
 
 use core::mem::offset_of;
 
-use overlay_common::{interface::INTERFACE_ENCRYPTED, reason::Reason};
+use overlay_common::{endpoint::Endpoint, interface::INTERFACE_ENCRYPTED, reason::Reason};
 use overlay_ebpf::{
     arrival::admission::ETHERNET,
     decision::{cache::peek_ports, segment::even_mss},
@@ -19,26 +20,57 @@ const SYN: usize = 40;
 const TCP_V4: usize = ETHERNET + size_of::<Ipv4>();
 const TCP_V6: usize = ETHERNET + size_of::<Ipv6>();
 
-/// Costs nearly all packets two comparisons.
+/// For what a container sends. Costs nearly all packets two comparisons.
 #[inline(always)]
 pub(super) fn clamp(frame: &mut TcFrame) -> Result<(), Reason> {
-    match frame.0.length() as usize {
-        length if length == TCP_V4 + SYN => clamp_at::<TCP_V4>(frame),
-        length if length == TCP_V6 + SYN => clamp_at::<TCP_V6>(frame),
-        _ => Ok(()),
+    if may_be_syn(frame) {
+        lower(frame, frame.0.ifindex(), u32::MAX)
+    } else {
+        Ok(())
     }
 }
 
+/// For what a container receives from the outside. Its own MTU limits its segments, too.
+#[inline(always)]
+pub(super) fn clamp_incoming(frame: &mut TcFrame, endpoint: &Endpoint) -> Result<(), Reason> {
+    if may_be_syn(frame) {
+        lower(frame, endpoint.ifindex, endpoint.mtu)
+    } else {
+        Ok(())
+    }
+}
+
+#[inline(always)]
+fn may_be_syn(frame: &TcFrame) -> bool {
+    let length = frame.0.length() as usize;
+    length == TCP_V4 + SYN || length == TCP_V6 + SYN
+}
+
+/// ESP pays for each segment.
 #[inline(never)]
-fn clamp_at<const AT: usize>(frame: &mut TcFrame) -> Result<(), Reason> {
-    let Some((old, new)) = announced::<AT>(frame).and_then(|old| Some((old, even_mss(old)?)))
-    else {
+fn is_plain(ifindex: u32) -> bool {
+    map::interface::get(ifindex).is_some_and(|it| it.flags & INTERFACE_ENCRYPTED == 0)
+}
+
+#[inline(never)]
+fn lower(frame: &mut TcFrame, ifindex: u32, mtu: u32) -> Result<(), Reason> {
+    map::state::barrier();
+    if frame.0.length() as usize == TCP_V4 + SYN {
+        lower_at::<TCP_V4>(frame, ifindex, mtu)
+    } else {
+        lower_at::<TCP_V6>(frame, ifindex, mtu)
+    }
+}
+
+#[inline(always)]
+fn lower_at<const AT: usize>(frame: &mut TcFrame, ifindex: u32, mtu: u32) -> Result<(), Reason> {
+    let Some(old) = announced::<AT>(frame) else {
         return Ok(());
     };
-    // ESP pays for each segment.
-    if map::interface::get(frame.0.ifindex()).is_none_or(|it| it.flags & INTERFACE_ENCRYPTED != 0) {
+    let largest = mtu.wrapping_sub((AT - ETHERNET + size_of::<Tcp>()) as u32);
+    let Some(new) = even_mss(largest.min(old.into()) as u16).filter(|_| is_plain(ifindex)) else {
         return Ok(());
-    }
+    };
     let checksum = (AT + offset_of!(Tcp, checksum)) as u32;
     frame
         .0

@@ -74,8 +74,8 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64) -> Self {
-        let scene = Scene::new(&[]);
+    fn new(seed: u64, options: &[&str]) -> Self {
+        let scene = Scene::new(options);
         scene
             .swarm
             .network(RED, &["--ipv6", "--subnet=10.2.0.0/24"])
@@ -494,8 +494,21 @@ fn has_alias(number: usize) -> bool {
 
 #[test]
 fn packets_and_explain_agree_with_the_model_after_every_step() {
+    follow_the_model(&[]);
+}
+
+#[test]
+fn policies_hold_with_direct_routing() {
+    let world = follow_the_model(&["direct-routing"]);
+    for host in world.scene.swarm.hosts() {
+        let counted = overlay_tests::Counters::of(host).expect("counters");
+        assert!(counted.walk("direct-received") > 0, "{counted:?}");
+    }
+}
+
+fn follow_the_model(options: &[&str]) -> World {
     let seed = number("OVERLAY_SEED", 1);
-    let mut world = World::new(seed);
+    let mut world = World::new(seed, options);
     world.compare(&BTreeMap::new(), "without rules");
 
     for step in 1..=number("OVERLAY_POLICY_STEPS", 8) {
@@ -514,4 +527,5 @@ fn packets_and_explain_agree_with_the_model_after_every_step() {
         world.explain(&what);
         world.resolve(&what);
     }
+    world
 }

@@ -137,15 +137,19 @@ fn the_script_for_iperf3_prints_its_ratios_and_leaves_nothing() {
         let words = row.expect("a row").split([' ', '(', '-', ')']);
         let ratios: Vec<f64> = words.flat_map(str::parse).collect();
         let is_cell = |cell: &[f64]| matches!(cell, [median, least, most] if [least, median, most].is_sorted());
-        assert_eq!(ratios.len(), 9, "{table}");
+        assert_eq!(ratios.len(), 12, "{table}");
         assert!(ratios.chunks(3).all(is_cell), "{table}");
         let rows = table.lines().filter_map(|line| line.strip_prefix(case));
         let words = rows.skip(1).flat_map(str::split_whitespace);
         let rates_and_costs: Vec<f64> = words.flat_map(str::parse).collect();
-        assert_eq!(rates_and_costs.len(), 6, "{table}");
+        assert_eq!(rates_and_costs.len(), 8, "{table}");
         assert!(rates_and_costs.iter().all(|it| *it > 0.0), "{table}");
     }
     assert!(table.contains("The limit is"), "{table}");
+    assert!(
+        table.contains(overlay_tests::direct_routing::DIRECT),
+        "{table}"
+    );
     println!("{table}");
     scene.await_success(A, "test -z \"$(docker service ls --quiet)\"");
     for (place, before) in [A, B].into_iter().zip(before) {

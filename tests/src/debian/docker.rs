@@ -39,10 +39,11 @@ const SET_UP_DOCKER: &str = "mkdir -p /etc/systemd/system/docker.service.d
     echo nameserver 127.0.0.1 >/etc/resolv.conf
     systemctl enable --now docker";
 
-/// Prints dockerd's panics and failed binds, except for the ports of [`Hosts::expect_port_conflict`].
+/// Prints dockerd's panics, the stack of the first one, and its failed binds, except for the ports of [`Hosts::expect_port_conflict`].
 const DOCKERS_FAULTS: &str = "touch /share/port-conflicts; log=$(journalctl --no-pager --output=cat --unit=docker)
     grep -E '^panic|http: panic|^fatal error:|address already in use|failed to create proxy for port' <<<$log |
-        grep --invert-match --word-regexp --file=/share/port-conflicts || true";
+        grep --invert-match --word-regexp --file=/share/port-conflicts || true
+    grep -E --max-count=1 --after-context=24 '^panic[(:]' <<<$log || true";
 
 /// Where Docker keeps images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -29,8 +29,9 @@ pub(super) fn is_inside() -> bool {
 }
 
 /// Runs this command again under Debian's kernel of this version, with further `variables`. It may write the file `output`.
+/// `has_offloads` is about the machine's virtio NICs.
 pub(super) fn repeat(
-    kernel: &str,
+    (kernel, has_offloads): (&str, bool),
     binaries: &Binaries,
     variables: &[(&str, PathBuf)],
     output: Option<&Path>,
@@ -55,7 +56,7 @@ pub(super) fn repeat(
     command.push(this.into());
     command.extend(env::args_os().skip(1));
     let shares = output.map(directory_of).transpose()?.into_iter().collect();
-    let code = vm::boot(&vm::Guest::new(kernel, command, TIMEOUT).counting(shares)?)?;
+    let code = vm::boot(&vm::Guest::new(kernel, command, TIMEOUT).counting(shares, has_offloads)?)?;
     ensure!(code == 0, "the benchmark failed with exit code {code}");
     Ok(())
 }

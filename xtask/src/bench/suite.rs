@@ -13,7 +13,7 @@ use overlay_tests::{
     neighbours::NeighbourLimit,
     process,
     static_config::{Encap, Interfaces},
-    underlay::Offloads,
+    underlay::{Offloads, Shape},
 };
 
 use super::{
@@ -42,6 +42,7 @@ const NEIGHBOURS: u64 = 65_536;
 
 #[derive(clap::Args)]
 #[group(skip)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct Options {
     /// Kinds of network to compare
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Name::Host, Name::Routed, Name::Kernel, Name::Bridge, Name::Overlay])]
@@ -80,9 +81,17 @@ pub(crate) struct Options {
     #[arg(long)]
     awake: bool,
 
-    /// Segment and merge packets on the underlay (GSO and GRO), as with a network card without tunnel offload
-    #[arg(long)]
+    /// Segment and merge packets on the underlay (GSO and GRO), as with a NIC without any TSO
+    #[arg(long, group = "nic")]
     gro: bool,
+
+    /// Do so only for VXLAN, as with a NIC that has TSO for plain TCP but no tunnel offload
+    #[arg(long, group = "nic")]
+    plain_tso: bool,
+
+    /// Connect the hosts of two subjects by emulated virtio NICs, which offload tunnels from Linux 6.17 on
+    #[arg(long, group = "nic", requires = "kernel")]
+    virtio: bool,
 
     /// Add the ratios of all rates to Docker's driver to this SVG
     #[arg(long, value_name = "FILE")]
@@ -149,7 +158,12 @@ pub(super) fn run(options: &Options) -> Result<()> {
             maker.image()?;
         }
         let variables = Vec::from_iter(package.map(|package| (PACKAGE, package)));
-        return guest::repeat(kernel, binaries, &variables, options.chart.as_deref());
+        return guest::repeat(
+            (kernel, options.virtio),
+            binaries,
+            &variables,
+            options.chart.as_deref(),
+        );
     }
     let product = Product { binaries, package };
     interruption::interruptible(|| measure(options, names, &product))
@@ -213,7 +227,7 @@ fn measure(options: &Options, mut names: BTreeSet<Name>, product: &Product) -> R
     }
     add(names)?;
     print(&report, &all);
-    let update = |path| chart::update(path, bars(&report, options.gro));
+    let update = |path| chart::update(path, bars(&report, options));
     options.chart.as_deref().map_or(Ok(()), update)
 }
 
@@ -226,7 +240,7 @@ fn print(report: &Report, names: &[Name]) {
     report.print(&ratios.collect::<Vec<_>>());
 }
 
-fn bars(report: &Report, is_split: bool) -> Vec<Bar> {
+fn bars(report: &Report, options: &Options) -> Vec<Bar> {
     let pairs = [
         (Name::Driver, Name::Docker),
         (Name::DriverService, Name::DockerService),
@@ -239,7 +253,11 @@ fn bars(report: &Report, is_split: bool) -> Vec<Bar> {
         let place = match baseline.split_once('-') {
             Some((_, "encrypted")) => "encrypted",
             Some(_) if case.location == Location::Remote => "through a virtual IP",
-            None if is_split && case.location == Location::Remote => "card without tunnel offload",
+            None if options.gro && case.location == Location::Remote => {
+                "card without tunnel offload"
+            }
+            None if options.plain_tso => "imitated NIC with plain TSO",
+            None if options.virtio => "emulated virtio NIC",
             Some(_) | None => place,
         };
         let mark = if guest::is_inside() {
@@ -261,9 +279,17 @@ fn bring_up(
     let wiring = Wiring {
         offloads: if options.gro {
             Offloads::Gro
+        } else if options.plain_tso {
+            Offloads::PlainTso
         } else {
             Offloads::On
         },
+        shape: if options.plain_tso {
+            Shape::Switch
+        } else {
+            Shape::Direct
+        },
+        cards: options.virtio,
         ..Wiring::direct()
     };
     let maker = RootfsBuilder(options.tooling.install());
@@ -283,6 +309,7 @@ fn bring_up(
         Name::OverlayDevice => overlay(|config| config.encap(Encap::Device)),
         Name::OverlayNetkit => overlay(|config| config.interfaces(Interfaces::Netkit)),
         Name::Swarm => Subject::swarm(wiring, binaries()?),
+        Name::Direct | Name::VipDirect => Subject::direct(name, wiring, binaries()?),
         Name::Rules => Subject::with_rules(name, 10, wiring, binaries()?),
         Name::ManyRules => Subject::with_rules(name, 10_000, wiring, binaries()?),
         Name::KernelVip => Subject::kernel_vip(session, wiring),
@@ -291,7 +318,7 @@ fn bring_up(
         Name::Docker | Name::DockerService | Name::DockerEncrypted => {
             Subject::docker(name, wiring, maker, None)
         }
-        Name::Driver | Name::DriverService | Name::DriverEncrypted => {
+        Name::Driver | Name::DriverDirect | Name::DriverService | Name::DriverEncrypted => {
             Subject::docker(name, wiring, maker, product.package.as_deref())
         }
         Name::HostEsp => Subject::host_esp(session, wiring),

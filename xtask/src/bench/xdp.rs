@@ -51,7 +51,12 @@ struct Mesh {
 pub(super) fn run(options: &Options) -> Result<()> {
     if !guest::is_inside() {
         packages::ensure(&PACKAGES, options.tooling.install())?;
-        return guest::repeat(&options.kernel, &super::build(&options.tooling)?, &[], None);
+        return guest::repeat(
+            (&options.kernel, false),
+            &super::build(&options.tooling)?,
+            &[],
+            None,
+        );
     }
     super::with_agent(&options.tooling, &PACKAGES, |binaries| {
         println!("{}", machine::description(Placement::Anywhere));

@@ -196,7 +196,12 @@ pub(super) fn every_kernel(kernel: &str, settings: &Settings<'_>) -> Result<Vec<
         && (settings.extent == Extent::Suites || kernel == USUAL[0].0)
     {
         machine.program = built("cluster")?;
-        guests.extend(machine.tests(&listed(&machine.program)?, &[POLICIES], settings.filter)?);
+        let parts: &[&str] = if settings.extent == Extent::Quick {
+            &[POLICIES]
+        } else {
+            &[POLICIES, "direct_routing"]
+        };
+        guests.extend(machine.tests(&listed(&machine.program)?, parts, settings.filter)?);
     }
     Ok(guests)
 }

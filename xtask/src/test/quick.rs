@@ -9,6 +9,10 @@ pub(super) const FEATURES: &[&str] = &[
     "interop::every_size_crosses_natively_on_an_ipv4",
     "three_packets_instead_of_four",
     "a_busy_flow_reaches_the_next_holder",
+    "crosses_an_ipv4_link_without_a_tunnel",
+    "a_router_and_a_source_check",
+    "a_strict_output_chain_loses_no_gso",
+    "even_segments_to_the_outside",
     // Protection.
     "networks_with_the_same_addresses_are_isolated",
     "spoofed_packets_are_dropped",

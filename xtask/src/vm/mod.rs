@@ -74,6 +74,8 @@ pub(crate) struct Guest {
     /// Directories in which changes are kept.
     shares: Vec<PathBuf>,
     card: Option<String>,
+    /// Whether all cards are virtio with offloads, also for tunnels. That takes a newer QEMU.
+    has_offloads: bool,
     directory: PathBuf,
     command: Vec<OsString>,
 }
@@ -90,17 +92,19 @@ impl Guest {
             timeout,
             shares: Vec::new(),
             card: None,
+            has_offloads: false,
             directory: workspace::root().to_owned(),
             command,
         }
     }
 
     /// The same in the current directory, on one emulated processor whose clock counts instructions.
-    pub(crate) fn counting(self, shares: Vec<PathBuf>) -> Result<Self> {
+    pub(crate) fn counting(self, shares: Vec<PathBuf>, has_offloads: bool) -> Result<Self> {
         Ok(Self {
             memory: "6G".to_owned(),
             cpus: 1,
             counts_instructions: true,
+            has_offloads,
             shares,
             directory: env::current_dir().context("could not get the current directory")?,
             ..self
@@ -118,7 +122,11 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
 ///
 /// When the machine cannot be built or started, when it stops before the command ends, and after the timeout.
 pub(crate) fn boot(guest: &Guest) -> Result<u8> {
-    let (tools, kernel, accelerator) = ready(guest.architecture, &guest.kernel)?;
+    let (mut tools, kernel, accelerator) = ready(guest.architecture, &guest.kernel)?;
+    if guest.has_offloads {
+        let _lock = workspace::lock(VM_DIRECTORY)?;
+        tools.use_newer_qemu()?;
+    }
     qemu::run(guest, &kernel, &tools, accelerator)
 }
 
@@ -163,6 +171,7 @@ fn guest(options: &Options) -> Result<Guest> {
         timeout: Duration::from_secs(options.timeout),
         shares: options.share.iter().map(absolute).collect::<Result<_>>()?,
         card: options.card.clone(),
+        has_offloads: false,
         directory: env::current_dir().context("could not get the current directory")?,
         command: options.command.clone(),
     })

@@ -54,6 +54,9 @@ const CARDS: [[(&str, &str); 2]; 2] = [
 
 const VIRTIO: &str = "virtio-net-pci";
 
+/// It offloads tunnels for sending only: without vhost, a guest loses the merged tunnel packets that it receives.
+const OFFLOADING: &str = "virtio-net-pci,guest_tunnel=off,guest_tunnel_csum=off";
+
 /// Connects the tap devices of each pair, in a network namespace that has nothing else, and runs its arguments.
 const CABLES: &str = "
     sysctl -qew net.ipv6.conf.default.disable_ipv6=1 net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0
@@ -61,7 +64,7 @@ const CABLES: &str = "
         ip link add cable$pair up type bridge mcast_snooping 0 ageing_time 0
         for end in near$pair far$pair; do
             ip tuntap add $end mode tap
-            ip link set $end mtu 9000 master cable$pair up
+            ip link set $end mtu 9000 txqueuelen 10000 master cable$pair up
         done
     done
     exec \"$@\"";
@@ -229,17 +232,10 @@ fn command(
     // The machine ends with this program, however that ends.
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]);
-    if guest.card.is_some() {
+    if guest.card.is_some() || guest.has_offloads {
         command.args(["unshare", "--net", "sh", "-ec", CABLES, "sh"]);
     }
-    command
-        .arg(tools.path(&format!("qemu-system-{}", guest.architecture.cpu())))
-        .env("LD_LIBRARY_PATH", tools.libraries());
-    for firmware in [tools.root(), Path::new("/")] {
-        for folder in ["usr/share/qemu", "usr/share/seabios"] {
-            command.arg("-L").arg(firmware.join(folder));
-        }
-    }
+    tools.add_qemu(&mut command, guest.architecture);
     command
         .args(["-nodefaults", "-no-reboot", "-display", "none"])
         .args(machine.iter().flat_map(|options| options.split(' ')))
@@ -258,7 +254,10 @@ fn command(
     // QEMU connects the cards by Unix sockets, whose paths have to be short.
     command.current_dir(&exchange.0);
     for [near, far] in CARDS {
-        if let Some(model) = &guest.card {
+        if guest.has_offloads {
+            add_tapped_card(&mut command, near, OFFLOADING, true);
+            add_tapped_card(&mut command, far, OFFLOADING, true);
+        } else if let Some(model) = &guest.card {
             add_tapped_card(&mut command, near, model, model == VIRTIO);
             add_tapped_card(&mut command, far, VIRTIO, false);
         } else {

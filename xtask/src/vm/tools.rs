@@ -37,11 +37,15 @@ const SYSTEM: [&str; 17] = [
     "util-linux",
 ];
 
+const LIBRARIES: &str = "usr/lib/x86_64-linux-gnu";
+
 #[derive(Debug)]
 pub(super) struct Tools {
     root: PathBuf,
     /// The guest's own files, if it cannot use those of this machine.
     system: Option<PathBuf>,
+    /// The files of a QEMU that is used in place of the one in `root`.
+    newer_qemu: Option<PathBuf>,
 }
 
 impl Tools {
@@ -65,7 +69,47 @@ impl Tools {
                 files::copy(&users, &fresh.join("etc/passwd"))
             })?;
         }
-        Ok(Self { root, system })
+        Ok(Self {
+            root,
+            system,
+            newer_qemu: None,
+        })
+    }
+
+    /// virtio offloads tunnels from QEMU 10.2 on, which only the backports of Debian 13 have.
+    pub(super) fn use_newer_qemu(&mut self) -> Result<()> {
+        let root = self.newer_qemu.insert(directory().join("newer-qemu"));
+        files::make_once(root, |fresh| {
+            Archive::of_next_release(Architecture::Amd64)
+                .unpack_backports(&["qemu-system-x86"], fresh)
+        })
+    }
+
+    /// Appends QEMU, with its libraries and firmware, to a command that runs its arguments.
+    pub(super) fn add_qemu(&self, command: &mut Command, architecture: Architecture) {
+        let name = format!("qemu-system-{}", architecture.cpu());
+        if let Some(root) = &self.newer_qemu {
+            // It needs the C library of its own release.
+            let libraries = root.join(LIBRARIES);
+            command
+                .arg(libraries.join("ld-linux-x86-64.so.2"))
+                .arg("--library-path")
+                .arg(&libraries)
+                .arg(root.join("usr/bin").join(name))
+                .env("QEMU_MODULE_DIR", libraries.join("qemu"));
+        } else {
+            command
+                .arg(self.path(&name))
+                .env("LD_LIBRARY_PATH", self.libraries());
+        }
+        for firmware in [
+            self.newer_qemu.as_ref().unwrap_or(&self.root),
+            Path::new("/"),
+        ] {
+            for folder in ["usr/share/qemu", "usr/share/seabios"] {
+                command.arg("-L").arg(firmware.join(folder));
+            }
+        }
     }
 
     /// Makes the next use download the tools again.
@@ -109,6 +153,6 @@ impl Tools {
 
     /// Where the tools' libraries are, as the loader's search path.
     pub(super) fn libraries(&self) -> OsString {
-        self.root.join("usr/lib/x86_64-linux-gnu").into_os_string()
+        self.root.join(LIBRARIES).into_os_string()
     }
 }

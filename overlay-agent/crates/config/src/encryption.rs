@@ -94,6 +94,7 @@ mod tests {
             gateway: Vec::new(),
             mtu: None,
             internal: false,
+            direct_routing: false,
             encrypted,
         };
         let cluster = typed::Cluster {

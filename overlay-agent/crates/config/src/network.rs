@@ -56,7 +56,16 @@ pub(super) fn check_all(
             subnets,
         };
         let (internal, encrypted) = (network.internal, network.encrypted);
-        checked.push(ClusterNetwork::configured(segment, internal, encrypted));
+        let mut known = ClusterNetwork::configured(segment, internal, encrypted);
+        if network.direct_routing {
+            known
+                .options
+                .insert(ClusterNetwork::DIRECT_ROUTING.to_owned(), "true".to_owned());
+            if encrypted {
+                errors.add(at("direct_routing")(Problem::NeedsTunnel));
+            }
+        }
+        checked.push(known);
     }
     checked.sort_by(|a, b| a.network.name.cmp(&b.network.name));
     checked

@@ -28,6 +28,8 @@ pub enum Problem {
     NotASubnet { text: String },
     #[error("{net} has host bits set; use {}", net.trunc())]
     HostBits { net: IpNet },
+    #[error("an encrypted network needs its tunnel; remove this key")]
+    NeedsTunnel,
     #[error("no nodes are defined; list the hosts, or set cluster.mode to swarm")]
     NoNodes,
     #[error("this key requires cluster.mode: {mode}; remove it or change the mode")]

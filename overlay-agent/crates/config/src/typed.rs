@@ -194,6 +194,8 @@ pub(super) struct Network {
     pub(super) internal: bool,
     #[serde(default)]
     pub(super) encrypted: bool,
+    #[serde(default)]
+    pub(super) direct_routing: bool,
 }
 
 /// Blocks by network in the order of the file; a map would hide a duplicate network.

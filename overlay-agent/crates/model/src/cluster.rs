@@ -52,6 +52,14 @@ impl ClusterNetwork {
     /// The option that lets multicast and broadcast reach other nodes.
     pub const MULTICAST: &str = "multicast";
 
+    /// The option that sends TCP to nodes on the same link without a tunnel.
+    pub const DIRECT_ROUTING: &str = "direct-routing";
+
+    /// Whether `network update` can change an option.
+    pub fn is_changeable(option: &str) -> bool {
+        crate::policy::OPTIONS.contains(&option) || option == Self::DIRECT_ROUTING
+    }
+
     /// Reads the value of an option that is on or off.
     pub fn is_on(value: &str) -> Option<bool> {
         match value {
@@ -63,7 +71,16 @@ impl ClusterNetwork {
 
     /// Whether its multicast and broadcast reach other nodes.
     pub fn has_multicast(&self) -> bool {
-        let value = self.options.get(Self::MULTICAST);
+        self.has_option(Self::MULTICAST)
+    }
+
+    /// Earlier releases store the option for any network.
+    pub fn has_direct_routing(&self) -> bool {
+        self.has_option(Self::DIRECT_ROUTING) && !self.encrypted && !self.ingress
+    }
+
+    fn has_option(&self, name: &str) -> bool {
+        let value = self.options.get(name);
         value.and_then(|value| Self::is_on(value)) == Some(true)
     }
 

@@ -44,6 +44,9 @@ pub struct PeerEntry {
     /// Whether ESP to it travels in UDP.
     #[serde(default)]
     pub is_esp_in_udp: bool,
+    /// Whether containers' GSO packets take the vxlan device, although `encap` is `Native`.
+    #[serde(default)]
+    pub is_gso_by_device: bool,
 }
 
 /// A peer's address, and a device at which the programs decapsulate its packets.

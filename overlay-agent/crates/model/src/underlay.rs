@@ -24,6 +24,9 @@ pub struct UnderlayRoute {
     /// Whether the agent's ESP to the peer travels in UDP.
     #[serde(default)]
     pub is_esp_in_udp: bool,
+    /// Whether its NIC segments the packets of the kernel's vxlan device, but not those that the programs encapsulate.
+    #[serde(default)]
+    pub only_offloads_device: bool,
 }
 
 impl UnderlayRoute {

@@ -7,9 +7,9 @@ use aya_ebpf::{
         __sk_buff, BPF_CSUM_LEVEL_DEC, BPF_F_ADJ_ROOM_DECAP_L3_IPV4, BPF_F_ADJ_ROOM_DECAP_L3_IPV6,
         BPF_F_ADJ_ROOM_ENCAP_L2_ETH, BPF_F_ADJ_ROOM_ENCAP_L3_IPV4, BPF_F_ADJ_ROOM_ENCAP_L3_IPV6,
         BPF_F_ADJ_ROOM_ENCAP_L4_UDP, BPF_F_ADJ_ROOM_FIXED_GSO, BPF_F_ADJ_ROOM_NO_CSUM_RESET,
-        BPF_F_INGRESS, BPF_F_RECOMPUTE_CSUM, BPF_F_TUNINFO_IPV6, BPF_FIB_LKUP_RET_FRAG_NEEDED,
-        BPF_FIB_LKUP_RET_SUCCESS, TC_ACT_SHOT, bpf_adj_room_mode::BPF_ADJ_ROOM_MAC,
-        bpf_redir_neigh, bpf_tunnel_key,
+        BPF_F_INGRESS, BPF_F_RECOMPUTE_CSUM, BPF_F_TUNINFO_IPV6, BPF_F_ZERO_CSUM_TX,
+        BPF_FIB_LKUP_RET_FRAG_NEEDED, BPF_FIB_LKUP_RET_SUCCESS, TC_ACT_SHOT,
+        bpf_adj_room_mode::BPF_ADJ_ROOM_MAC, bpf_redir_neigh, bpf_tunnel_key,
     },
     helpers::{
         bpf_check_mtu, bpf_clone_redirect, bpf_csum_level, bpf_get_hash_recalc,
@@ -24,6 +24,7 @@ use overlay_common::{address::Address, encryption, peer::Peer, reason::Reason};
 use overlay_ebpf::{
     arrival::admission::ETHERNET,
     decision::path_mtu,
+    departure::entropy,
     packet::{
         frame::{Bytes, Copied},
         header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Header, headers},
@@ -263,9 +264,14 @@ impl Skb {
     }
 
     #[inline(always)]
-    pub(crate) fn flow_hash(&self) -> u32 {
+    pub(crate) fn outer_source_port(&self) -> u16 {
         // SAFETY: the context is valid.
-        unsafe { bpf_get_hash_recalc(self.0) }
+        let hash = unsafe { bpf_get_hash_recalc(self.0) };
+        entropy::source_port(
+            hash,
+            config::source_port_first(),
+            config::source_port_last(),
+        )
     }
 
     /// Whether there is a device with this index. A redirect to a missing one loses the packet.
@@ -495,6 +501,24 @@ impl Skb {
     /// Tells the collect-metadata vxlan device where the packet goes.
     #[inline(always)]
     pub(crate) fn set_tunnel(&mut self, vni: u32, peer: &Peer) -> Result<(), Reason> {
+        self.set_tunnel_with(vni, peer, 0, 0)
+    }
+
+    /// The same for a packet whose flow also has packets that the programs encapsulate. With another flow label or a UDP checksum,
+    /// routers and the receiver's GRO would see two flows, and reorder them.
+    #[inline(never)]
+    pub(crate) fn set_tunnel_like_native(&mut self, vni: u32, peer: &Peer) -> Result<(), Reason> {
+        self.set_tunnel_with(vni, peer, self.outer_source_port(), BPF_F_ZERO_CSUM_TX)
+    }
+
+    #[inline(always)]
+    fn set_tunnel_with(
+        &mut self,
+        vni: u32,
+        peer: &Peer,
+        port: u16,
+        flags: u32,
+    ) -> Result<(), Reason> {
         let is_v4 = map::peer::is_v4(peer);
         let key = scratch::fill(|key: &mut TunnelKey| {
             key.vni = vni.to_ne_bytes();
@@ -504,14 +528,10 @@ impl Skb {
                 key.local = padded(host_order(peer.local));
             } else {
                 (key.remote, key.local) = (peer.remote.bytes(), peer.local.bytes());
-                key.label = flow_label(map::path::secret(), 0).to_ne_bytes();
+                key.label = flow_label(map::path::secret(), port).to_ne_bytes();
             }
         })?;
-        let flags = if is_v4 {
-            0
-        } else {
-            u64::from(BPF_F_TUNINFO_IPV6)
-        };
+        let flags = u64::from(flags | if is_v4 { 0 } else { BPF_F_TUNINFO_IPV6 });
         let key = core::ptr::from_ref(&*key).cast_mut().cast();
         // SAFETY: the context is valid; the helper reads `TUNNEL_KEY` initialised bytes and writes none.
         let mut result = unsafe { bpf_skb_set_tunnel_key(self.0, key, TUNNEL_KEY, flags) };

@@ -51,6 +51,7 @@ pub struct Hints {
     pub tracking: Tracking,
     pub encrypted: Encrypted,
     pub scope: Scope,
+    pub gso: Gso,
     pub is_uncacheable: bool,
 }
 
@@ -76,6 +77,16 @@ pub enum Scope {
     Task,
     /// The packets with the same addresses and ports, except SYN, FIN and RST.
     Flow,
+}
+
+/// For which GSO packets a decision holds.
+#[repr(u8)]
+#[derive(Clone, Copy, Debug, Eq, FromZeros, PartialEq)]
+pub enum Gso {
+    Always,
+    /// Not for those that the kernel still takes for a tunnel's: a NIC would segment them wrongly.
+    WithoutTunnel,
+    Never,
 }
 
 /// What conntrack must check before an entry for a pair of addresses is used.
@@ -149,6 +160,7 @@ pub struct Entry {
     pub changes: u8,
     /// Bytes of outer headers that are added, or 0.
     pub outer_length: u8,
+    pub gso: Gso,
     pub verdict: Verdict,
     /// The headers of the last packet.
     pub headers: Headers,
@@ -280,6 +292,8 @@ pub fn is_replayable(verdict: &Verdict) -> bool {
     const WALKS: u64 = bit(Walk::Local)
         | bit(Walk::Encapsulated)
         | bit(Walk::Decapsulated)
+        | bit(Walk::DirectSent)
+        | bit(Walk::DirectReceived)
         | bit(Walk::Decrypted)
         | bit(Walk::Balanced)
         | bit(Walk::BalancedReply)

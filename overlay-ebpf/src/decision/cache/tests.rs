@@ -39,6 +39,7 @@ fn seen(bytes: &[u8]) -> Option<ParsedHeaders> {
 
 fn entry_of(seen: &ParsedHeaders, scope: Scope) -> Entry {
     let mut entry = Entry {
+        gso: super::Gso::Always,
         encrypted: Encrypted { vni: 0, peer: 0 },
         key: seen.key,
         made: NOW,

@@ -43,8 +43,10 @@ pub(super) fn vxlan(
     index: &mut Index,
     miss: &mut Option<Miss>,
 ) -> Option<Cached> {
-    // The verifier knows the address, and skips IPv6 on other nodes.
-    if config::local_ipv6().is_unspecified() || is_v4(frame, 0) {
+    // The verifier knows the address, and skips the other family.
+    if config::local_ipv6().is_unspecified()
+        || !config::local_ipv4().is_unspecified() && is_v4(frame, 0)
+    {
         behind::<INNER_V4>(frame, index, miss)
     } else {
         behind::<INNER_V6>(frame, index, miss)

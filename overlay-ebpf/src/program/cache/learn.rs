@@ -7,7 +7,7 @@ use overlay_ebpf::{
         underlay::{INNER_V4, INNER_V6},
     },
     decision::{
-        cache::{self, Entry, Hints, ParsedHeaders, RECEIVER_RULES, Scope},
+        cache::{self, Entry, Gso, Hints, ParsedHeaders, RECEIVER_RULES, Scope},
         socket::is_same,
         verdict::{Delivery, Verdict},
     },
@@ -68,6 +68,11 @@ pub(super) fn insert(
             entry.record(&miss.headers, rewritten);
             copy(verdict, &mut entry.verdict);
             copy(&hints.encrypted, &mut entry.encrypted);
+            entry.gso = if verdict.walk == Some(Walk::Outside) {
+                Gso::WithoutTunnel
+            } else {
+                hints.gso
+            };
             if skips_host_end {
                 entry.verdict.delivery = Delivery::RedirectPeer;
             }

@@ -10,12 +10,15 @@ use overlay_ebpf::{
         cache::{self, Generation, Hints, ParsedHeaders, Scope},
         verdict::{Delivery, Verdict},
     },
-    packet::{header::PROTOCOL_UDP, transport::Transport},
+    packet::{
+        header::{PROTOCOL_TCP, PROTOCOL_UDP},
+        transport::Transport,
+    },
 };
 
 use self::replay::Replay;
 pub(super) use self::replay::is_replayed;
-use super::{TcFrame, conntrack::cached::Connection, mesh::host};
+use super::{TcFrame, conntrack::cached::Connection, forward::direct, mesh::host};
 use crate::map::{
     self,
     cache::Index,
@@ -90,6 +93,8 @@ pub(super) fn classify_at_underlay(frame: &mut TcFrame) -> PacketClass {
     let class = cache::peek_ports(frame, |source, protocol, ports| {
         if protocol == PROTOCOL_UDP && ports.destination.get() == config::port() {
             Some(PacketClass::Vxlan)
+        } else if protocol == PROTOCOL_TCP && direct::subnet_of(frame).is_some() {
+            Some(PacketClass::Plain)
         } else if map::service::may_be_published(ports.destination.to_bytes()) {
             (!host::forwards_all(frame.0.ifindex(), &source)).then_some(PacketClass::Plain)
         } else {

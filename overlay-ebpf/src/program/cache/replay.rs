@@ -1,19 +1,14 @@
 //! Rewrites a packet as its entry says.
 
-use overlay_common::{
-    encryption, flow::FlowKey, marks::tc_index::REPLAYED, reason::Reason, walk::Walk,
-};
+use overlay_common::{encryption, flow::FlowKey, marks::tc_index::REPLAYED, reason::Reason};
 use overlay_ebpf::{
     arrival::admission::ETHERNET,
     decision::{
         cache,
-        cache::{Entry, Headers},
+        cache::{Entry, Gso, Headers},
         verdict::Delivery,
     },
-    departure::{
-        entropy,
-        outer::{OuterV4, OuterV6, Variation},
-    },
+    departure::outer::{OuterV4, OuterV6, Variation},
     packet::{header::PROTOCOL_UDP, side::Side, transport::Transport},
 };
 use zerocopy::{FromBytes as _, IntoBytes as _};
@@ -31,7 +26,7 @@ use crate::{
 #[repr(u32)]
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(super) enum Replay {
-    /// The kernel refuses to change the outer headers, and the packet is as it was.
+    /// The entry is not for this GSO packet, or the kernel refuses to change the outer headers. The packet is as it was.
     Refused,
     Done,
 }
@@ -48,10 +43,13 @@ pub(super) fn replay(
     entry: &mut Entry,
     slot: &mut Slot<Transport>,
 ) -> Result<Replay, Reason> {
-    if entry.key.outer_length != 0 && !decapsulate(frame, entry) {
+    if entry.gso != Gso::Always
+        && frame.0.gso_size() != 0
+        && (entry.gso == Gso::Never || frame.0.is_tunnel_gso())
+    {
         return Ok(Replay::Refused);
     }
-    if entry.verdict.walk == Some(Walk::Outside) && frame.0.is_tunnel_gso() {
+    if entry.key.outer_length != 0 && !decapsulate(frame, entry) {
         return Ok(Replay::Refused);
     }
     if entry.changes & cache::TRANSLATED != 0 {
@@ -138,11 +136,7 @@ fn encapsulate(frame: &mut TcFrame, entry: &mut Entry) -> Result<bool, Reason> {
     let variation = Variation {
         length: frame.0.length(),
         class: entry.class,
-        source_port: entropy::source_port(
-            frame.0.flow_hash(),
-            config::source_port_first(),
-            config::source_port_last(),
-        ),
+        source_port: frame.0.outer_source_port(),
     };
     let headroom = Headroom::of_length(entry.outer_length);
     if frame.0.encapsulate(headroom).is_err() {

@@ -113,6 +113,8 @@ fn read_vxlan<B: Bytes>(frame: &Frame<B>, event: &mut Event) {
         event.vni = header.vni;
         event.source = header.source;
         read_addresses::<_, INNER_V6>(frame, event);
+    } else if event.reason == Reason::DirectRefused as u32 {
+        read_addresses::<_, 0>(frame, event);
     }
 }
 

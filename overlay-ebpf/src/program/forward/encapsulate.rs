@@ -3,7 +3,7 @@
 use overlay_common::{
     address::Mac,
     encryption,
-    peer::{ENCAP_DEVICE, Peer},
+    peer::{ENCAP_DEVICE, ENCAP_GSO_BY_DEVICE, Peer},
     reason::Reason,
     switch::{mac_bytes, mac_number},
     walk::Walk,
@@ -13,10 +13,11 @@ use overlay_ebpf::{
     decision::{
         cache::Hints, path_mtu, path_mtu::Oversize, protection::Protection, verdict::Verdict,
     },
-    departure::{entropy, outer::Encapsulation},
+    departure::outer::Encapsulation,
     packet::header::{Ethernet, PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP, Tcp},
 };
 
+use super::{direct, offload};
 use crate::{
     context::{self, Headroom},
     map::{self, config, scratch, state::barrier},
@@ -56,7 +57,7 @@ pub(in crate::program) struct Outgoing {
 
 /// Sends a packet to a peer. Packets that must be encrypted go through the vxlan device, because only the kernel can encrypt.
 #[inline(never)]
-pub(in crate::program) fn to_peer(
+pub(in crate::program) fn to_peer<const IS_FROM_CONTAINER: bool>(
     frame: &mut TcFrame,
     outgoing: &Outgoing,
     hints: &mut Hints,
@@ -68,10 +69,8 @@ pub(in crate::program) fn to_peer(
     if peer.ifindex == 0 {
         return Err(Reason::NoUnderlay);
     }
-    let (length, gso_size) = (frame.0.length(), frame.0.gso_size());
-    let length = path_mtu::segment_length(frame, packet, length, gso_size)?;
-    let limit = limit(frame, length, peer, tunnel.protection);
-    let walk = if length > limit {
+    let limit = limit(frame, peer, tunnel.protection);
+    let walk = if is_longer(frame, packet, limit)? {
         if is_refused(frame, packet, peer, limit)? {
             *verdict = respond::back(frame, Walk::MtuReported);
             return Ok(());
@@ -83,6 +82,17 @@ pub(in crate::program) fn to_peer(
         Walk::Device
     } else if peer.encap == ENCAP_DEVICE {
         Walk::Device
+    } else if IS_FROM_CONTAINER
+        && packet.protocol == PROTOCOL_TCP
+        && direct::send(frame, outgoing, peer, hints, verdict)
+    {
+        return Ok(());
+    } else if IS_FROM_CONTAINER
+        && peer.encap == ENCAP_GSO_BY_DEVICE
+        && offload::prepare(frame, outgoing, peer, hints)
+    {
+        *verdict = Verdict::redirect(config::tunnel_ifindex(), Walk::Device);
+        return Ok(());
     } else if outlined(false, || natively(frame, outgoing, peer))? {
         *verdict = Verdict::to_peer(peer, outgoing.walk);
         return Ok(());
@@ -92,37 +102,47 @@ pub(in crate::program) fn to_peer(
     through_device(frame, outgoing, peer, walk, verdict)
 }
 
-/// The largest inner layer-3 packet for a peer, bytes, or more if `length` bytes fit anyway.
+/// Whether the packet, or a segment of it, has more than `limit` bytes.
 #[inline(always)]
-fn limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protection) -> u32 {
-    // The verifier knows this, and skips the other function on nodes with IPv4.
-    if config::local_ipv6().is_unspecified() {
-        known_limit(peer, protection)
+fn is_longer(frame: &TcFrame, packet: &Packet, limit: u32) -> Result<bool, Reason> {
+    Ok(path_mtu::segment_length(frame, packet, frame.0.length(), frame.0.gso_size())? > limit)
+}
+
+/// The largest inner layer-3 packet for a peer, bytes, or more if the whole frame fits anyway.
+#[inline(always)]
+fn limit(frame: &TcFrame, peer: &Peer, protection: Protection) -> u32 {
+    // The verifier knows the address, and skips the learned MTU on nodes with IPv4.
+    let mtu = if config::local_ipv6().is_unspecified()
+        || frame.0.length() <= ETHERNET as u32 + path_mtu::least_inner_mtu(protection)
+    {
+        peer.mtu
     } else {
-        learned_limit(frame, length, peer, protection)
-    }
+        learned_mtu(frame, peer, protection)
+    };
+    inner_mtu(peer, mtu, protection)
 }
 
-/// The limit by the MTU that the agent has written. Not inlined, so that the verifier checks the following code only once for all kinds of peers.
+/// Not inlined, so that the verifier checks the following code only once for all kinds of peers.
 #[inline(never)]
-fn known_limit(peer: &Peer, protection: Protection) -> u32 {
-    path_mtu::to_peer_of(true, peer, peer.mtu, protection)
+fn inner_mtu(peer: &Peer, mtu: u32, protection: Protection) -> u32 {
+    path_mtu::to_peer(map::peer::is_v4(peer), peer, mtu, protection)
 }
 
-/// The limit by that MTU, and by what IPv6 routers have reported.
+/// The MTU that the agent has written, or a smaller one that IPv6 routers have reported.
 #[inline(never)]
-fn learned_limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protection) -> u32 {
-    if peer.remote.is_v4() || length <= path_mtu::least_inner_mtu(protection) {
-        return path_mtu::to_peer(peer, peer.mtu, protection);
+fn learned_mtu(frame: &TcFrame, peer: &Peer, protection: Protection) -> u32 {
+    if peer.remote.is_v4() {
+        return peer.mtu;
     }
-    let mut mtu = map::path::mtu(peer);
     // The vxlan device drops what is larger than the host's routing table says, which also knows reports about the host's
     // own packets.
     let is_by_device = protection == Protection::Encrypted || peer.encap == ENCAP_DEVICE;
-    if is_by_device || map::path::is_left_to_host() {
-        mtu = mtu.min(frame.0.route_mtu(&peer.local, &peer.remote));
-    }
-    path_mtu::to_peer(peer, mtu, protection)
+    let of_host = if is_by_device || map::path::is_left_to_host() {
+        frame.0.route_mtu(&peer.local, &peer.remote)
+    } else {
+        u32::MAX
+    };
+    of_host.min(map::path::mtu(peer))
 }
 
 /// Adds the outer headers. `false`: the packet is unchanged.
@@ -133,11 +153,7 @@ fn natively(frame: &mut TcFrame, outgoing: &Outgoing, peer: &Peer) -> Result<boo
         vni: outgoing.tunnel.vni,
         length: frame.0.length(),
         class: packet.class,
-        source_port: entropy::source_port(
-            frame.0.flow_hash(),
-            config::source_port_first(),
-            config::source_port_last(),
-        ),
+        source_port: frame.0.outer_source_port(),
         port: config::port(),
         identification: context::random() as u16,
     };
@@ -228,13 +244,19 @@ fn through_device(
     walk: Walk,
     verdict: &mut Verdict,
 ) -> Result<(), Reason> {
+    set_receiver(frame, outgoing)?;
+    *verdict = prepare_device(frame, outgoing.tunnel, peer, walk)?;
+    Ok(())
+}
+
+#[inline(never)]
+pub(super) fn set_receiver(frame: &mut TcFrame, outgoing: &Outgoing) -> Result<(), Reason> {
     barrier();
     if mac_number(&frame.header::<Ethernet>(0)?.destination) != outgoing.mac {
         frame
             .0
             .store(0, &*scratch::fill(|mac| *mac = mac_bytes(outgoing.mac))?)?;
     }
-    *verdict = prepare_device(frame, outgoing.tunnel, peer, walk)?;
     Ok(())
 }
 
@@ -286,10 +308,8 @@ pub(in crate::program) fn refuse_oversize(
     peer: &Peer,
     protection: Protection,
 ) -> Result<bool, Reason> {
-    let (length, gso_size) = (frame.0.length(), frame.0.gso_size());
-    let length = path_mtu::segment_length(frame, packet, length, gso_size)?;
-    let limit = limit(frame, length, peer, protection);
-    Ok(length > limit && is_refused(frame, packet, peer, limit)?)
+    let limit = limit(frame, peer, protection);
+    Ok(is_longer(frame, packet, limit)? && is_refused(frame, packet, peer, limit)?)
 }
 
 /// Turns a packet that is larger than `limit` into an ICMP error. `false`: it will be fragmented.

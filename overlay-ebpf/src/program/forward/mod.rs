@@ -2,10 +2,12 @@
 
 pub(super) mod deliver;
 pub(super) mod detour;
+pub(super) mod direct;
 pub(super) mod encapsulate;
 pub(super) mod group;
 pub(super) mod neighbour;
 pub(super) mod next_hop;
+pub(crate) mod offload;
 pub(super) mod outside;
 pub(super) mod oversize;
 pub(super) mod path;

@@ -169,7 +169,9 @@ fn full_path(
             let slots = (&mut slots.parsed, &mut slots.nat);
             return with_nat(frame, interface, sender, step, slots, hints, verdict);
         }
-        Step::Remote(outgoing) => return encapsulate::to_peer(frame, outgoing, hints, verdict),
+        Step::Remote(outgoing) => {
+            return encapsulate::to_peer::<true>(frame, outgoing, hints, verdict);
+        }
         Step::RemoteNextHop(peer) => {
             return outlined_into(verdict, || next_hop::packet_to_node(frame, sender, *peer));
         }

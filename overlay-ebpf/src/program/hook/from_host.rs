@@ -33,6 +33,7 @@ use crate::{
         mesh::{forwarded, host},
         nat::{gateway, reassembly, transit},
         parse::Parsed,
+        segment,
     },
 };
 
@@ -49,6 +50,7 @@ pub(crate) struct Slots {
     transport: Slot<Transport>,
     parsed: Slot<Parsed>,
     source: Slot<Address>,
+    walk: Slot<Option<Walk>>,
 }
 
 /// Decides about a packet from the host, or from the DNS server's namespace. Each program has a copy of this function: if
@@ -92,6 +94,9 @@ pub(crate) fn decide<const IS_DNS: bool>(
         return host::from_client(frame, packet, &mut slots.transport);
     };
     let endpoint = map::endpoint::get(container).ok_or(Reason::UnusedTransitAddress)?;
+    if !IS_DNS {
+        segment::clamp_incoming(frame, &endpoint)?;
+    }
     let network = map::network::get(container.vni).ok_or(Reason::UnusedTransitAddress)?;
     let is_internal = network.flags & NETWORK_INTERNAL != 0;
     let source = slots.source.set(outbound::source(frame, packet.is_v4)?);
@@ -111,6 +116,14 @@ pub(crate) fn decide<const IS_DNS: bool>(
         return Err(Reason::TooBigInside);
     }
 
+    // `None` for a packet that is too big. In a slot, the verifier checks the rest once for all three.
+    let walk = if is_from_client {
+        Walk::Published
+    } else {
+        Walk::FromOutside
+    };
+    let walk = slots.walk.set((!is_oversize).then_some(walk));
+    barrier();
     if !IS_DNS {
         note_contact(frame);
     }
@@ -124,12 +137,9 @@ pub(crate) fn decide<const IS_DNS: bool>(
         send_from_gateway(frame, transport, source, endpoint.ifindex)?;
     }
     write_ethernet(frame, packet, &endpoint)?;
-    Ok(if is_oversize {
-        oversize::send(frame, endpoint.ifindex)
-    } else if is_from_client {
-        Verdict::redirect(endpoint.ifindex, Walk::Published)
-    } else {
-        Verdict::redirect(endpoint.ifindex, Walk::FromOutside)
+    Ok(match *walk {
+        Some(walk) => Verdict::redirect(endpoint.ifindex, walk),
+        None => oversize::send(frame, endpoint.ifindex),
     })
 }
 

@@ -80,6 +80,11 @@ fn classify(frame: &mut TcFrame, mut received: Received<'_>) -> Result<(), Reaso
         return Ok(());
     };
     match ethernet.ethertype {
+        // The verifier knows the node's address, and skips VXLAN of the other family.
+        ETHERTYPE_IPV4 if config::local_ipv4().is_unspecified() => {
+            *received.step = Step::Mesh;
+            Ok(())
+        }
         ETHERTYPE_IPV4 => {
             let local = config::local_ipv4().last_four();
             let outer = underlay::outer_v4(frame, local, config::port())?;

@@ -61,11 +61,11 @@ pub(crate) fn allows_copy(frame: &mut TcFrame, ifindex: u32) -> bool {
     if !map::interface::has(ifindex, INTERFACE_POLICY) {
         return true;
     }
-    map::policy::set_passed(false);
+    map::trial::set_passed(false);
     frame.0.set_tc_index(TRIAL);
     frame.0.send_copy(ifindex);
     frame.0.set_tc_index(0);
-    map::policy::has_passed()
+    map::trial::has_passed()
 }
 
 #[inline(always)]
@@ -88,7 +88,7 @@ pub(crate) fn decide(frame: &mut TcFrame, slots: &mut Slots) -> Outcome {
     };
     let reason = match verdict {
         Ok(PolicyVerdict::Pass) if frame.0.tc_index() == TRIAL => {
-            map::policy::set_passed(true);
+            map::trial::set_passed(true);
             return Outcome::Drop;
         }
         Ok(PolicyVerdict::Pass) => return Outcome::Deliver,

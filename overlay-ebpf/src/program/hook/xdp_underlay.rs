@@ -5,7 +5,7 @@
 use overlay_common::{
     address::Address,
     flow::{Flow, FlowKey, SCOPE_HOST},
-    peer::{ENCAP_NATIVE, Peer},
+    peer::{ENCAP_DEVICE, Peer},
     reason::Reason,
     service::{PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST, Port},
 };
@@ -228,7 +228,7 @@ fn path_to_peer(
         return None;
     }
     let peer = map::peer::get(translation.peer)?;
-    if peer.encap != ENCAP_NATIVE || !peer.remote.is_v4() && map::path::is_left_to_host() {
+    if peer.encap == ENCAP_DEVICE || !peer.remote.is_v4() && map::path::is_left_to_host() {
         return None;
     }
     let limit = path_mtu::inner_mtu(peer.remote.is_v4(), map::path::mtu(peer), Protection::Plain);

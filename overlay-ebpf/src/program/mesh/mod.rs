@@ -45,7 +45,7 @@ use super::{
     origin::Origin,
     outlined::{outlined, outlined_into},
     parse::{self, Parsed},
-    respond,
+    respond, segment,
 };
 use crate::map::{self, scratch, state::Slot};
 
@@ -161,7 +161,7 @@ pub(super) fn inbound(
         }
     };
     let walk = slots.walk.hide(walk);
-    send(
+    send::<false>(
         frame,
         parsed,
         translation,
@@ -200,12 +200,13 @@ fn to_local_task(
     } else {
         Walk::MeshDelivered
     };
+    segment::clamp_incoming(frame, &task)?;
     deliver::into_container(frame, &task, walk)
 }
 
 /// Sends a packet to another node, or to a client of this node.
 #[inline(always)]
-fn send(
+fn send<const IS_FROM_CONTAINER: bool>(
     frame: &mut TcFrame,
     parsed: &Parsed,
     translation: &Translation,
@@ -219,7 +220,7 @@ fn send(
     } else {
         let outgoing = to_node(parsed, translation, walk, slot);
         write_macs(frame, translation, outgoing)?;
-        encapsulate::to_peer(frame, outgoing, hints, verdict)
+        encapsulate::to_peer::<IS_FROM_CONTAINER>(frame, outgoing, hints, verdict)
     }
 }
 

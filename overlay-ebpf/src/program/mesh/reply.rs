@@ -71,7 +71,7 @@ pub(in crate::program) fn send(
     } else {
         Walk::MeshReplied
     };
-    super::send(
+    super::send::<true>(
         frame,
         parsed,
         translation,

@@ -113,7 +113,7 @@ pub(super) fn to_task(
         return outlined_into(verdict, || to_local_task(frame, translation));
     }
     let outgoing = to_remote_task(parsed, translation, &mut slots.outgoing);
-    encapsulate::to_peer(frame, outgoing, hints, verdict)
+    encapsulate::to_peer::<true>(frame, outgoing, hints, verdict)
 }
 
 #[inline(always)]

@@ -9,6 +9,7 @@ use overlay_tests::{
         Booted,
         docker::{IMAGE, INSTALL_PACKAGE, ImageStore, files},
     },
+    direct_routing::DIRECT,
     interrupt,
     traffic::{PingCount, ping},
     underlay::{Offloads, Shape},
@@ -37,7 +38,8 @@ pub(super) fn build(
 ) -> Result<Part<Booted>> {
     let is_service = matches!(name, Name::DockerService | Name::DriverService);
     // The outside is on a switch, which would split and merge every packet a second time.
-    let has_outside = is_service || !name.is_encrypted() && wiring.offloads == Offloads::On;
+    let has_outside =
+        is_service || !name.is_encrypted() && wiring.offloads == Offloads::On && !wiring.cards;
     if has_outside {
         wiring.shape = Shape::Switch;
     }
@@ -55,6 +57,9 @@ pub(super) fn build(
     if name.is_encrypted() {
         options.push_str(" --opt encrypted");
     }
+    if name == Name::DriverDirect {
+        options.push_str(" --opt direct-routing");
+    }
     hosts.form_docker_swarm()?;
     hosts.sh(0, &format!("docker network create {options} {NETWORK}"))?;
     let (client, _) = task(&hosts, 0, "one", "")?;
@@ -64,6 +69,17 @@ pub(super) fn build(
     ensure!(
         interrupt::wait_until(CONVERGED, answers)?,
         "{name}: no reply from {address}"
+    );
+    let is_direct = || {
+        (0..2).all(|place| {
+            hosts
+                .sh(place, "overlay status")
+                .is_ok_and(|it| it.contains(DIRECT))
+        })
+    };
+    ensure!(
+        name != Name::DriverDirect || interrupt::wait_until(CONVERGED, is_direct)?,
+        "{name}: the nodes do not use direct routing"
     );
     let route = |client: &Namespace, server: &Namespace, address| Route {
         client: client.clone(),

@@ -40,7 +40,9 @@ pub(crate) enum Name {
     OverlayNetkit,
     /// overlay in a swarm instead of a static cluster
     Swarm,
-    /// The same with ten rules on each host
+    /// The same with direct routing
+    Direct,
+    /// overlay in a swarm with ten rules on each host
     Rules,
     /// The same with 10 000 rules on each host
     ManyRules,
@@ -48,10 +50,14 @@ pub(crate) enum Name {
     Vip,
     /// The same with ten rules on each host
     VipRules,
+    /// A virtual IP with direct routing
+    VipDirect,
     /// Docker containers on Docker's own overlay network
     Docker,
     /// Docker containers on a network of overlay's driver
     Driver,
+    /// The same with direct routing
+    DriverDirect,
     /// A service on Docker's own overlay network, by its virtual IP and its published port (with `--kernel`)
     DockerService,
     /// The same on a network of overlay's driver
@@ -84,6 +90,9 @@ impl Name {
             Self::OverlayDevice => "overlay-device",
             Self::OverlayNetkit => "overlay-netkit",
             Self::Swarm => "swarm",
+            Self::Direct => "direct",
+            Self::VipDirect => "vip-direct",
+            Self::DriverDirect => "driver-direct",
             Self::Rules => "rules",
             Self::ManyRules => "many-rules",
             Self::Docker => "docker",
@@ -257,6 +266,17 @@ impl Subject {
         if rules > 0 {
             built.0.add_rules(rules)?;
         }
+        Ok(Self::new(name, built))
+    }
+
+    /// A swarm whose network has direct routing.
+    pub(crate) fn direct(name: Name, wiring: Wiring, binaries: &Binaries) -> Result<Self> {
+        let built = if name == Name::VipDirect {
+            swarm::with_services(&name.label(), wiring, binaries)?
+        } else {
+            swarm::build(&name.label(), wiring, (&[], ""), binaries)?
+        };
+        built.0.route_directly()?;
         Ok(Self::new(name, built))
     }
 

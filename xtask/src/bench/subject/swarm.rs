@@ -1,7 +1,10 @@
 //! Our overlay as a cluster: a manager and a worker, two containers on the first and one on the second.
 
 use anyhow::Result;
-use overlay_tests::{Binaries, Container, Service, Session, Swarm, Wiring};
+use overlay_tests::{
+    Binaries, Container, Service, Session, Swarm, Wiring,
+    direct_routing::{DIRECT, await_reason},
+};
 
 use super::Route;
 
@@ -15,6 +18,13 @@ pub(super) struct Resources {
 const MAX_RULES: usize = 1000;
 
 impl Resources {
+    pub(super) fn route_directly(&self) -> Result<()> {
+        self.swarm[0].overlay(&["network", "update", "--opt=direct-routing", "blue"])?;
+        await_reason(&self.swarm[0], "b", DIRECT);
+        await_reason(&self.swarm[1], "a", DIRECT);
+        Ok(())
+    }
+
     /// Gives the measured containers their share of the rules, and the rest to further containers.
     pub(super) fn add_rules(&mut self, count: usize) -> Result<()> {
         let length = MAX_RULES.min(count / 2);

@@ -231,7 +231,7 @@ impl Call for NetworkRemove {
     }
 }
 
-/// Changes the policy of a network. Managers only.
+/// Changes the policy or the direct routing of a network. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -239,7 +239,7 @@ pub struct NetworkUpdate {
     /// Name, ID or unique ID prefix.
     #[serde(skip)]
     pub name: String,
-    /// `allow-from`, `allow-to` and `policy`; `null` removes an option.
+    /// `allow-from`, `allow-to`, `policy` and `direct-routing`; `null` removes an option.
     pub options: BTreeMap<String, Option<String>>,
 }
 

@@ -73,6 +73,9 @@ pub struct Status {
     /// Those who have most entries in the table of connections (the map `FLOW`), as counted some seconds ago.
     #[serde(default)]
     pub flow_owners: Vec<FlowOwner>,
+    /// For networks with the option `direct-routing`: the path to each node that has endpoints there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub direct_routing: Vec<PeerPath>,
     pub audit: AuditSummary,
     /// What this kernel lacks.
     pub missing_features: Vec<MissingFeature>,
@@ -100,6 +103,18 @@ pub struct Status {
     /// The cluster; `None` outside one.
     #[serde(default)]
     pub cluster: Option<ClusterStatus>,
+}
+
+/// How the TCP packets of a subnet reach another node.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PeerPath {
+    pub node: String,
+    pub network: String,
+    pub subnet: String,
+    /// Whether they travel without a tunnel.
+    pub direct: bool,
+    pub reason: String,
 }
 
 /// Something that should be so and is not.

@@ -40,9 +40,9 @@ pub(crate) enum NetworkCommand {
     },
     /// Create a network
     Create(CreateArguments),
-    /// Change the policy of a network
+    /// Change the policy or the direct routing of a network
     Update {
-        /// Set the option allow-from, allow-to or policy (repeatable), e.g. "policy=audit"
+        /// Set the option allow-from, allow-to, policy or direct-routing (repeatable), e.g. "policy=audit"
         #[arg(
             short,
             long,
@@ -144,7 +144,7 @@ pub(crate) struct CreateArguments {
     /// Set metadata on the network (repeatable)
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub(crate) label: Vec<Pair>,
-    /// Set a driver option, e.g. "encrypted", "multicast", "source-check=off" or "com.docker.network.driver.mtu=1400" (repeatable)
+    /// Set a driver option, e.g. "encrypted", "multicast", "direct-routing", "source-check=off" or "com.docker.network.driver.mtu=1400" (repeatable)
     #[arg(short, long, value_name = "NAME[=VALUE]")]
     pub(crate) opt: Vec<Pair>,
     /// Network name

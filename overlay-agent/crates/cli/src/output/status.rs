@@ -2,11 +2,14 @@
 
 use overlay_api::types::{
     AttachKind, AuditSummary, Balancing, ClusterStatus, EncryptionStatus, GossipStatus,
-    ManagerInfo, MapUse, MissingFeature, Mode, NamesStatus, Status,
+    ManagerInfo, MapUse, MissingFeature, Mode, NamesStatus, PeerPath, Status,
 };
 use overlay_model::{Encap, count};
 
 use super::{fact, headline::headline, node, quantity, table, time};
+
+/// The most rows of a table in the short status.
+const SHORT_TABLE: usize = 12;
 
 /// The headline, one line per fact, then map usage.
 pub(crate) fn status(status: &Status) -> String {
@@ -19,6 +22,7 @@ pub(crate) fn status(status: &Status) -> String {
         text.push('\n');
         text.push_str(&cluster(status));
     }
+    text.push_str(&peer_paths(&status.direct_routing, usize::MAX));
     if !status.maps.is_empty() {
         text.push('\n');
         text.push_str(&maps(&status.maps));
@@ -52,7 +56,28 @@ pub(crate) fn short_status(status: &Status) -> String {
     if let Some(status) = &status.cluster {
         text.push_str(&roles(status));
     }
+    text.push_str(&peer_paths(&status.direct_routing, SHORT_TABLE));
     text + "\nRun `overlay status --all` for counters and eBPF maps.\n"
+}
+
+/// A table of at most `limit` paths, those in the tunnel first.
+fn peer_paths(paths: &[PeerPath], limit: usize) -> String {
+    if paths.is_empty() {
+        return String::new();
+    }
+    let mut sorted = Vec::from_iter(paths);
+    sorted.sort_by_key(|it| (it.direct, &it.node));
+    let rows = sorted.iter().take(limit).map(|it| {
+        let path = if it.direct { "direct" } else { "vxlan" };
+        [&it.node, &it.network, &it.subnet, path, &it.reason]
+            .map(str::to_owned)
+            .into()
+    });
+    let table = table(["PEER", "NETWORK", "SUBNET", "PATH", "REASON"], rows);
+    match paths.len().saturating_sub(limit) {
+        0 => format!("\n{table}"),
+        more => format!("\n{table}and {more} more\n"),
+    }
 }
 
 fn missing(status: &Status) -> String {

@@ -23,9 +23,9 @@ use crate::{
     consensus::{MembershipError, RaftCall},
     pki::{JoinTokens, identity_in_pem, requested_key},
     server::{
-        AUTOLOCK, BALANCE, Caller, Changes, DuplicateNode, ErrorKind, Health, Host, Indexed,
-        Joined, Joining, KnownAgents, Managers, MemberStatus, POLICIES, PORT_RANGES, Privilege,
-        Released, Relocated, Renewed, ServerError, removed,
+        AUTOLOCK, BALANCE, Caller, Changes, DIRECT_ROUTING, DuplicateNode, ErrorKind, Health, Host,
+        Indexed, Joined, Joining, KnownAgents, Managers, MemberStatus, POLICIES, PORT_RANGES,
+        Privilege, Released, Relocated, Renewed, ServerError, removed,
     },
     state::{Autolock, Change, Command, CreateNetwork, Reply, State, Times, Trust, ViewUpdate},
 };
@@ -58,8 +58,10 @@ impl Manager {
         change: Change,
         now: u64,
     ) -> Result<(u64, Reply), ServerError> {
-        if change.needs_new_rules() {
-            self.check_all_know_new_rules()?;
+        if change.changes_direct_routing() {
+            self.check_all_know(DIRECT_ROUTING)?;
+        } else if change.needs_new_rules() {
+            self.check_all_know(BALANCE)?;
         }
         let vips = self
             .consensus
@@ -147,15 +149,15 @@ impl Manager {
         })
     }
 
-    /// Fails if a manager, when it answered last, had the former rules for services: its state would then differ from
+    /// Fails if a manager, when it answered last, had an earlier generation of commands: its state would then differ from
     /// the others'.
-    fn check_all_know_new_rules(&self) -> Result<(), ServerError> {
+    fn check_all_know(&self, generation: u32) -> Result<(), ServerError> {
         let is_older = |node: NodeId| {
             let commands = self
                 .peers
                 .as_ref()
                 .and_then(|client| client.commands_of(node));
-            commands.is_some_and(|commands| commands < BALANCE)
+            commands.is_some_and(|commands| commands < generation)
         };
         let older: Vec<String> = self.consensus.with_state(|state| {
             let members = state.nodes().map(|node| &node.member);

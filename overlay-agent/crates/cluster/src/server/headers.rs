@@ -40,7 +40,8 @@ const TIMEOUT: &str = "overlay-timeout-ms";
 /// | 4 | the options `vip` and `balance` of services |
 /// | 5 | policies, and changes of networks |
 /// | 6 | invitations without a token, and a sealed record in Docker's store |
-pub const COMMANDS: u32 = SEALING;
+/// | 7 | changes of the option `direct-routing` |
+pub const COMMANDS: u32 = DIRECT_ROUTING;
 
 /// Generation 2 of [`COMMANDS`].
 pub const PORT_RANGES: u32 = 2;
@@ -56,6 +57,9 @@ pub const POLICIES: u32 = 5;
 
 /// Generation 6 of [`COMMANDS`].
 pub const SEALING: u32 = 6;
+
+/// Generation 7 of [`COMMANDS`].
+pub const DIRECT_ROUTING: u32 = 7;
 
 /// The longest version that is accepted.
 const MAX_VERSION: usize = 64;

@@ -48,7 +48,9 @@ pub(crate) use backup::BackupRequest;
 pub use counters::{Counter, Counters};
 pub(crate) use error::ErrorBody;
 pub use error::{ErrorKind, ServerError};
-pub use headers::{AUTOLOCK, AgentInfo, BALANCE, COMMANDS, POLICIES, PORT_RANGES, SEALING};
+pub use headers::{
+    AUTOLOCK, AgentInfo, BALANCE, COMMANDS, DIRECT_ROUTING, POLICIES, PORT_RANGES, SEALING,
+};
 pub use limits::Limits;
 pub use managers::{Caller, Changes, Joining, Managers, MemberStatus, Privilege};
 pub use path::Path;

@@ -7,8 +7,8 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    Availability, ClusterId, ClusterService, NetworkId, NodeId, PortSpec, Role, ServiceId, Vni,
-    policy,
+    Availability, ClusterId, ClusterNetwork, ClusterService, NetworkId, NodeId, PortSpec, Role,
+    ServiceId, Vni, policy,
 };
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +33,7 @@ pub struct Request {
     /// are any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub vips: BTreeMap<Vni, Vec<IpAddr>>,
-    /// Whether the change needs the rules of 0.2.0 (`needs_new_rules`), and the leader knew them. What earlier
+    /// Whether the change needs newer rules than those of the first release that knew it (`needs_new_rules`), and the leader knew them. What earlier
     /// releases refused must be refused again when their entries are replayed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_new_rules: bool,
@@ -60,20 +60,25 @@ impl Command {
 impl Change {
     /// Whether it sets or changes a policy, which every node must be able to enforce.
     pub fn has_policy(&self) -> bool {
-        matches!(self, Self::UpdateNetwork { .. })
+        matches!(self, Self::UpdateNetwork { options, .. } if options.keys().ne([ClusterNetwork::DIRECT_ROUTING]))
             || matches!(self, Self::CreateNetwork(spec) if policy::is_in_options(&spec.options))
             || matches!(self, Self::CreateService(spec) if policy::is_in_labels(&spec.labels))
             || matches!(self, Self::UpdateService { edit, .. } if policy::is_in_labels(&edit.add_labels))
     }
 
-    /// Whether it is a change of a service that managers before 0.2.0 would refuse, or make differently.
+    /// Whether it is a change that managers before 0.6.0 would refuse.
+    pub(crate) fn changes_direct_routing(&self) -> bool {
+        matches!(self, Self::UpdateNetwork { options, .. } if options.contains_key(ClusterNetwork::DIRECT_ROUTING))
+    }
+
+    /// Whether it is that, or a change of a service that managers before 0.2.0 would refuse or make differently.
     pub(crate) fn needs_new_rules(&self) -> bool {
         let (options, ports, labels) = if let Self::CreateService(spec) = self {
             (&spec.options, &spec.ports, &spec.labels)
         } else if let Self::UpdateService { edit, .. } = self {
             (&edit.options, &edit.add_ports, &edit.add_labels)
         } else {
-            return false;
+            return self.changes_direct_routing();
         };
         ClusterService::has_vip_or_balance(options)
             || ports.iter().any(|port| high_port(port).is_some())

@@ -182,14 +182,15 @@ impl Cluster {
         let (vni, record) = self.networks.by_id_mut(id)?;
         if let Some((option, value)) = options
             .iter()
-            .find(|(it, _)| !policy::OPTIONS.contains(&it.as_str()))
+            .find(|(it, _)| !ClusterNetwork::is_changeable(it) || entry.has_former_rules)
         {
             return Err(ChangeRefusal::NetworkOption {
                 option: option.clone(),
                 value: value.clone().unwrap_or_default(),
                 problem: format!(
-                    "only these options can be changed: {}",
-                    policy::OPTIONS.join(", ")
+                    "only these options can be changed: {}, {}",
+                    policy::OPTIONS.join(", "),
+                    ClusterNetwork::DIRECT_ROUTING
                 ),
             });
         }

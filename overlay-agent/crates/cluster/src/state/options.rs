@@ -28,10 +28,11 @@ const SHOWN: usize = 200;
 /// Options by name, as typed.
 type Typed = BTreeMap<String, String>;
 
-fn known() -> [&'static str; 8] {
+fn known() -> [&'static str; 9] {
     [
         ENCRYPTED,
         ClusterNetwork::MULTICAST,
+        ClusterNetwork::DIRECT_ROUTING,
         SourceCheck::NAME,
         Direction::From.key(),
         Direction::To.key(),
@@ -93,6 +94,20 @@ pub fn check_node_options(options: &BTreeMap<String, String>) -> Result<(), Chan
         _ => Err("expected `audit` or `enforce`".to_owned()),
     })?;
     read(options, SourceCheck::NAME, str::parse::<SourceCheck>).map(drop)
+}
+
+/// Checks the option `direct-routing` for a network of this kind.
+pub fn check_direct_routing(
+    options: &BTreeMap<String, String>,
+    is_encrypted: bool,
+    is_ingress: bool,
+) -> Result<(), ChangeRefusal> {
+    let check = |value: &str| match is_on(value)? {
+        true if is_encrypted => Err("an encrypted network needs its tunnel".to_owned()),
+        true if is_ingress => Err("the ingress network needs its tunnel".to_owned()),
+        true | false => Ok(()),
+    };
+    read(options, ClusterNetwork::DIRECT_ROUTING, check).map(drop)
 }
 
 /// The requested VNI.

@@ -8,6 +8,7 @@ mod attach;
 mod cache;
 mod codec;
 mod counters;
+mod direct_routing;
 mod dns;
 mod epochs;
 mod error;
@@ -33,6 +34,7 @@ mod uninstall;
 
 pub use cache::clear_cache;
 pub use counters::{Counters, MapUse, Total, map_uses};
+pub use direct_routing::{DirectRoute, DirectRoutes};
 pub use dns::{await_dns_server, is_dns_server_awaited};
 pub use error::Error;
 pub use events::{DnsWantedEvents, DropEvent, DropEvents, MembershipEvents};

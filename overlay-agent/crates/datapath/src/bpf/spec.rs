@@ -5,16 +5,18 @@
 
 use std::{ffi::OsStr, mem::size_of};
 
-use aya::maps::{MapInfo, MapType};
+use aya::maps::{LpmTrie, MapData, MapInfo, MapType};
 use overlay_common::{
     abi::{self, map},
     cache::PORT_WORDS,
+    direct_routing::{Path, PathKey, Subnet},
     flow::{
         Flow, FlowKey, Fragment, FragmentKey,
         quota::{self, COUNTERS, Pending, Queued},
     },
     policy::{EPOCHS, LogEntry, LogKey},
     reason::REASON_CAPACITY,
+    route::BlockKey,
     service::SLOTS,
     socket::{
         OriginalDestination, OriginalDestinationKey, SocketDestination, SocketDestinationKey,
@@ -253,6 +255,8 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::lru::<LogKey, LogEntry>(map::FLOW_LOG, 16_384),
         MapSpec::new::<u32, u32>(map::TRIAL, MapType::PerCpuArray).declared(1),
         table_spec(Table::BridgePort).sized(endpoints),
+        MapSpec::of::<LpmTrie<MapData, BlockKey, Subnet>>(map::DIRECT_SUBNET),
+        MapSpec::new::<PathKey, Path>(map::DIRECT_PATH, MapType::Hash),
     ]
 }
 

@@ -38,6 +38,7 @@ fn mac(last: u8) -> MacAddress {
 pub(super) fn rows() -> Vec<Row> {
     let peer = |remote: &str, encap| PeerEntry {
         is_esp_in_udp: encap == Encap::Device,
+        is_gso_by_device: encap == Encap::Native,
         local: ip("192.0.2.1"),
         remote: ip(remote),
         next_hop: Some(ip("192.0.2.254")),

@@ -84,6 +84,17 @@ impl Socket {
         })
     }
 
+    /// Has the kernel ask for the Ethernet address, as if a packet needed it.
+    pub fn resolve_neighbour(&mut self, ifindex: u32, address: IpAddr) -> Result<(), Error> {
+        let mut message = request(ifindex, address);
+        message.header.flags = NeighbourFlags::Use;
+        self.change(RouteNetlinkMessage::NewNeighbour(message), NLM_F_CREATE)
+            .map_err(|failure| {
+                let interface = self.describe(ifindex);
+                failure.during("resolve", format!("neighbour {address} on {interface}"))
+            })
+    }
+
     /// Adds a permanent entry, or makes the present one permanent: it neither expires nor needs resolution.
     pub fn set_permanent_neighbour(
         &mut self,

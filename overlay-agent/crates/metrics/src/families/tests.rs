@@ -39,6 +39,7 @@ fn status() -> Status {
         routes: 0,
         blocks: 0,
         programmed_ms: 1,
+        direct_routing: Vec::new(),
         flow_owners: vec![FlowOwner {
             name: "web in blue".to_owned(),
             entries: 2,

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, net::SocketAddr};
 
 use overlay_cluster::pki::{JoinToken, RootDigest};
-use overlay_model::{ClusterView, policy};
+use overlay_model::{ClusterNetwork, ClusterView};
 
 use super::rotation::Followed;
 
@@ -110,7 +110,7 @@ pub(super) struct Record {
     pub(super) autolock: Option<Autolock>,
     /// `None` if our secrets may be known to others.
     pub(super) followed: Option<Followed>,
-    /// The policy options of Docker's networks, by their identifiers. They outlast the copy: a backup of Docker's may bring
+    /// The changeable options of Docker's networks, by their identifiers. They outlast the copy: a backup of Docker's may bring
     /// back a network that the running swarm has removed.
     pub(super) policies: BTreeMap<String, Pairs>,
 }
@@ -204,7 +204,7 @@ impl Record {
 pub(super) fn policies(view: &ClusterView) -> BTreeMap<String, Pairs> {
     let networks = view.networks.values().filter_map(|known| {
         let mut options = known.options.clone();
-        options.retain(|key, _| policy::OPTIONS.contains(&key.as_str()));
+        options.retain(|key, _| ClusterNetwork::is_changeable(key));
         Some((known.docker_network()?.to_owned(), options))
     });
     networks.collect()

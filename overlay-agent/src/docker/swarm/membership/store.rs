@@ -14,7 +14,7 @@ use overlay_docker::{
     engine::{Engine, EngineConfig, EngineError, LocalNode, SwarmSettings},
     files,
 };
-use overlay_model::{Role, chain, policy};
+use overlay_model::{ClusterNetwork, Role, chain};
 use tracing::{info, warn};
 
 use super::{
@@ -59,7 +59,7 @@ pub(in crate::docker) async fn restore_policy(
     if let Some(config) = engine.config(CONFIG).await?
         && let Some(kept) = Record::read(&config.labels).policies.remove(network)
     {
-        options.retain(|key, _| !policy::OPTIONS.contains(&key.as_str()));
+        options.retain(|key, _| !ClusterNetwork::is_changeable(key));
         options.extend(kept);
     }
     Ok(())

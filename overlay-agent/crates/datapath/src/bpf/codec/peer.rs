@@ -2,7 +2,7 @@
 
 use overlay_common::{
     encryption::UDP_OVERHEAD,
-    peer::{ENCAP_DEVICE, ENCAP_NATIVE, Peer, PeerDeviceKey},
+    peer::{ENCAP_DEVICE, ENCAP_GSO_BY_DEVICE, ENCAP_NATIVE, Peer, PeerDeviceKey},
 };
 use overlay_model::{Encap, PeerDevice, PeerEntry};
 
@@ -19,6 +19,7 @@ impl Codec for PeerEntry {
             ifindex: self.ifindex,
             mtu: self.mtu,
             encap: match self.encap {
+                Encap::Native if self.is_gso_by_device => ENCAP_GSO_BY_DEVICE,
                 Encap::Native => ENCAP_NATIVE,
                 Encap::Device => ENCAP_DEVICE,
                 Encap::Auto => 0,
@@ -36,11 +37,12 @@ impl Codec for PeerEntry {
             ifindex: value.ifindex,
             mtu: value.mtu,
             encap: match value.encap {
-                ENCAP_NATIVE => Encap::Native,
+                ENCAP_NATIVE | ENCAP_GSO_BY_DEVICE => Encap::Native,
                 ENCAP_DEVICE => Encap::Device,
                 _ => Encap::Auto,
             },
             is_esp_in_udp: value.before_esp != 0,
+            is_gso_by_device: value.encap == ENCAP_GSO_BY_DEVICE,
         })
     }
 }

@@ -62,10 +62,10 @@ proptest! {
         (local, remote, next_hop) in (address(), address(), prop::option::of(address())),
         ifindex: u32,
         mtu: u32,
-        encap in prop_oneof![Just(Encap::Native), Just(Encap::Device)],
+        (encap, is_gso_by_device) in prop_oneof![(Just(Encap::Native), any::<bool>()), Just((Encap::Device, false))],
         is_esp_in_udp: bool,
     ) {
-        survives(PeerEntry { local, remote, next_hop, ifindex, mtu, encap, is_esp_in_udp })?;
+        survives(PeerEntry { local, remote, next_hop, ifindex, mtu, encap, is_esp_in_udp, is_gso_by_device })?;
     }
 
     #[test]

@@ -336,6 +336,7 @@ fn with_peers(tables: Tables) -> Tables {
     let row = |(remote, id)| {
         let entry = overlay_model::PeerEntry {
             is_esp_in_udp: false,
+            is_gso_by_device: false,
             local: ip("192.0.2.100"),
             remote,
             next_hop: None,

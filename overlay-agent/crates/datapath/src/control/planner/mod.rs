@@ -4,6 +4,7 @@
 mod cluster;
 #[cfg(test)]
 mod cluster_tests;
+pub mod direct_routing;
 mod edge;
 mod former_vips;
 mod listeners;

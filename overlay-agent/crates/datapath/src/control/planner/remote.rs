@@ -124,6 +124,9 @@ fn peers(facts: Facts<'_>) -> BTreeMap<PeerId, PeerEntry> {
             mtu: way.map_or(fallback_mtu, |way| way.mtu),
             encap: encap(facts.encap, way),
             is_esp_in_udp: way.is_some_and(|way| way.is_esp_in_udp),
+            is_gso_by_device: facts.encap == Encap::Auto
+                && encap(facts.encap, way) == Encap::Native
+                && way.is_some_and(|way| way.only_offloads_device),
         };
         (id, entry)
     };

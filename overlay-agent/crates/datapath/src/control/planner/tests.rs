@@ -61,6 +61,7 @@ fn place(address: &str) -> Place {
 fn way(ifindex: u32, next_hop: &str, mtu: u32, is_ethernet: bool) -> UnderlayRoute {
     UnderlayRoute {
         is_esp_in_udp: false,
+        only_offloads_device: false,
         ifindex,
         next_hop: ip(next_hop),
         mtu,

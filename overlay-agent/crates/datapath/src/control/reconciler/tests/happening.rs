@@ -90,6 +90,7 @@ impl World {
                 let address = underlay_address(node);
                 let way = way.map(|(ifindex, mtu, is_ethernet)| UnderlayRoute {
                     is_esp_in_udp: ifindex % 2 == 0,
+                    only_offloads_device: false,
                     ifindex,
                     next_hop: address,
                     mtu,
