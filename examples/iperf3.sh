@@ -122,7 +122,7 @@ for case in 'one TCP stream:' 'writes of 1 MiB:--length 1M' '8 TCP streams:--len
 done
 printf '%s\n\n' "$ratios" "$medians" "$costs"
 echo "docker is Docker's driver, ebpf this one, and direct this one with the option direct-routing, which took this path:"
-overlay status --all | grep --word-regexp -e '^PEER' -e "${stack}_direct" || echo "unknown; run \`overlay doctor\`"
+overlay status --all | grep -E "^PEER +NETWORK|^[^ ]+ +${stack}_direct " || echo "unknown; run \`overlay doctor\`"
 echo "Ratios compare the received rates round by round: median (least-greatest)."
 echo "CPU is all processor time of both hosts, also for their other work."
 if ((is_full)); then

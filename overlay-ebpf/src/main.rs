@@ -10,7 +10,7 @@ mod program;
 
 use aya_ebpf::{
     bindings::{
-        TC_ACT_SHOT, TC_ACT_STOLEN,
+        TC_ACT_SHOT,
         xdp_action::{XDP_DROP, XDP_PASS, XDP_TX},
     },
     macros::{cgroup_sock, cgroup_sock_addr, classifier, xdp},
@@ -108,8 +108,8 @@ fn from_dns(context: TcContext) -> Action {
 fn to_underlay(context: TcContext) -> Action {
     let frame = Frame(Skb::new(context));
     if offload::ends_trial(&frame) {
-        // Unlike a drop, that counts as no error of the device.
-        return TC_ACT_STOLEN;
+        // No device has this index. A drop would count as an error of the vxlan device, and TCX ignores `TC_ACT_STOLEN`.
+        return context::redirect(0);
     }
     run_without_slots(frame, Hook::ToUnderlay, hook::to_underlay::decide)
 }

@@ -20,17 +20,21 @@ const SYN: usize = 40;
 const TCP_V4: usize = ETHERNET + size_of::<Ipv4>();
 const TCP_V6: usize = ETHERNET + size_of::<Ipv6>();
 
+/// In place of an MTU, for a container's own MSS.
+const OWN: u32 = u32::MAX;
+
 /// For what a container sends. Costs nearly all packets two comparisons.
 #[inline(always)]
 pub(super) fn clamp(frame: &mut TcFrame) -> Result<(), Reason> {
     if may_be_syn(frame) {
-        lower(frame, frame.0.ifindex(), u32::MAX)
+        lower(frame, frame.0.ifindex(), OWN)
     } else {
         Ok(())
     }
 }
 
-/// For what a container receives from the outside. Its own MTU limits its segments, too.
+/// For what a container receives from the outside, if its own MTU limits its segments. A smaller MSS, as from a
+/// firewall's rule, stays as it would on a bridge.
 #[inline(always)]
 pub(super) fn clamp_incoming(frame: &mut TcFrame, endpoint: &Endpoint) -> Result<(), Reason> {
     if may_be_syn(frame) {
@@ -68,6 +72,9 @@ fn lower_at<const AT: usize>(frame: &mut TcFrame, ifindex: u32, mtu: u32) -> Res
         return Ok(());
     };
     let largest = mtu.wrapping_sub((AT - ETHERNET + size_of::<Tcp>()) as u32);
+    if mtu != OWN && u32::from(old) < largest {
+        return Ok(());
+    }
     let Some(new) = even_mss(largest.min(old.into()) as u16).filter(|_| is_plain(ifindex)) else {
         return Ok(());
     };

@@ -221,7 +221,7 @@ mod tests {
             without_effect(&options.collect())
         };
         let message = "unsupported options have no effect: bogus, mtu (supported options: encrypted, multicast, \
-             source-check, allow-from, allow-to, policy, \
+             direct-routing, source-check, allow-from, allow-to, policy, \
              com.docker.network.driver.mtu, com.docker.network.driver.overlay.vxlanid_list)";
 
         assert_eq!(warning(&[]), None);
