@@ -100,8 +100,8 @@ impl Prober {
         let host_routes = self.host_routes(subnets)?;
         let mut usable = subnets.to_vec();
         usable.retain(|it| it.check(desired, &host_routes).is_ok());
-        let mut maps = DirectRoutes::open(&self.shared.pins)?;
-        self.is_idle = !maps.set_subnets(&usable)? && subnets.is_empty();
+        let mut tables = DirectRoutes::open(&self.shared.pins)?;
+        self.is_idle = !tables.set_subnets(&usable)? && subnets.is_empty();
 
         let (mut socket, mut links) = (Socket::open()?, BTreeMap::new());
         let route = |&(subnet, peer): &(DirectSubnet, IpAddr)| {
@@ -118,10 +118,10 @@ impl Prober {
             })
         };
         let routes: Vec<Result<_, Obstacle>> = wanted.iter().map(route).collect();
-        maps.retain(routes.iter().flatten())?;
+        tables.retain(routes.iter().flatten())?;
         let outcomes = routes
             .into_iter()
-            .map(|route| match self.probe(&mut maps, &route?) {
+            .map(|route| match self.probe(&mut tables, &route?) {
                 Ok(true) => Ok(()),
                 Ok(false) => Err(Obstacle::NoReply),
                 Err(error) => Err(Obstacle::Failed(chain(&*error))),
@@ -181,7 +181,7 @@ impl Prober {
                 match path {
                     Ok(()) => info!(%subnet, %peer, "using direct routing"),
                     Err(reason) => {
-                        info!(%subnet, %peer, %reason, "using VXLAN instead of direct routing")
+                        info!(%subnet, %peer, %reason, "using VXLAN instead of direct routing");
                     }
                 }
             }
