@@ -67,6 +67,10 @@ server_busy() {
     docker service logs --raw --tail "$rounds" "${stack}_$1-server"
 }
 
+paths() {
+    overlay status --all | grep -E "^PEER +NETWORK|^[^ ]+ +${stack}_direct "
+}
+
 row() {
     printf '%-16s %-20s %-20s %-20s %s\n' "$@"
 }
@@ -84,8 +88,11 @@ for network in "${networks[@]}"; do
         sleep 2
     done
 done
-# The agents probe the path once a second.
-sleep 3
+# Direct routing begins when a probe has returned. Behind a router, none does.
+deadline=$((SECONDS + 10))
+until paths | grep -qE "^[^ ]+ +${stack}_direct +[^ ]+ +direct " || ((SECONDS > deadline)); do
+    sleep 1
+done
 
 ratios=$(row ratio 'ebpf / docker' 'ebpf / host' 'docker / host' 'direct / docker')
 medians=$(row Gbit/s ebpf docker host direct)
@@ -122,7 +129,7 @@ for case in 'one TCP stream:' 'writes of 1 MiB:--length 1M' '8 TCP streams:--len
 done
 printf '%s\n\n' "$ratios" "$medians" "$costs"
 echo "docker is Docker's driver, ebpf this one, and direct this one with the option direct-routing, which took this path:"
-overlay status --all | grep -E "^PEER +NETWORK|^[^ ]+ +${stack}_direct " || echo "unknown; run \`overlay doctor\`"
+paths || echo "unknown; run \`overlay doctor\`"
 echo "Ratios compare the received rates round by round: median (least-greatest)."
 echo "CPU is all processor time of both hosts, also for their other work."
 if ((is_full)); then

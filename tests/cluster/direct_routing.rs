@@ -310,15 +310,15 @@ fn bad_options_are_refused(scene: &Scene) {
     for (command, expected) in [
         (
             "create --opt direct-routing --opt encrypted other",
-            "an encrypted network needs its tunnel",
+            "an encrypted network cannot use direct routing",
         ),
         (
             "update --opt direct-routing secret",
-            "an encrypted network needs its tunnel",
+            "an encrypted network cannot use direct routing",
         ),
         (
             "update --opt direct-routing ingress",
-            "the ingress network needs its tunnel",
+            "the ingress network cannot use direct routing",
         ),
         (
             "update --opt direct-routing=maybe blue",

@@ -104,7 +104,7 @@ fn networks_with_the_same_addresses_are_isolated() {
 #[test]
 fn networks_with_the_same_addresses_get_no_direct_routing() {
     let twins = TwinNetworks::new(Network::direct_routing);
-    await_reason(&twins.a, "b", "overlaps one of network");
+    await_reason(&twins.a, "b", "overlaps a subnet of network");
 
     networks_with_the_same_addresses_work_side_by_side(&twins);
     assert_eq!(

@@ -57,7 +57,7 @@ fn advice(shared: &Shared) -> Option<String> {
     let known = desired
         .networks
         .iter()
-        .find(|it| !it.encrypted && !it.ingress && !it.has_direct_routing())?;
+        .find(|it| it.allows_direct_routing() && !it.has_direct_routing())?;
     let name = &known.network.name;
     let how = if let Cluster::Static(_) = shared.settings.cluster {
         format!("set `direct_routing: true` for network {name} on all nodes")

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use overlay_datapath::control::planner::Cluster;
 use overlay_gossip::announced_aliases;
-use overlay_model::{Attachment, Claim, MacAddress, Place};
+use overlay_model::{Attachment, Claim, ClusterView, MacAddress, Place, policy::Origin};
 use tracing::warn;
 
 use super::tasks::Tasks;
@@ -32,7 +32,7 @@ pub(super) fn claims<'a>(
             let index = index(cluster, endpoint, place, before.get(&place));
             let derived = MacAddress::derived(place.address);
             let claim = Claim {
-                origin: endpoint.policy.origin.clone(),
+                origin: origin(endpoint, cluster.view()),
                 aliases: endpoint.aliases[..announced_aliases(endpoint)].to_vec(),
                 task: tasks.claim(endpoint, cluster.view()),
                 vni: place.vni,
@@ -45,6 +45,14 @@ pub(super) fn claims<'a>(
             (place, claim)
         })
         .collect()
+}
+
+pub(super) fn origin(endpoint: &Attachment, view: &ClusterView) -> Origin {
+    if !endpoint.is_dockers && view.is_dockers_network(endpoint.vni) {
+        Origin::BesideDocker
+    } else {
+        endpoint.policy.origin.clone()
+    }
 }
 
 /// A warning if an endpoint has more aliases than fit in a claim.
@@ -68,8 +76,7 @@ fn index(cluster: &Cluster, endpoint: &Attachment, place: Place, before: Option<
         // wins.
         (None, Some(before)) => before.index,
         (None, None) => {
-            let network = cluster.view().networks.get(&place.vni);
-            if network.is_none_or(|network| network.docker_network().is_none()) {
+            if !cluster.view().is_dockers_network(place.vni) {
                 warn!(
                     endpoint = endpoint.name,
                     "the endpoint's address is not leased to this node; other nodes cannot reach it until a manager grants it"

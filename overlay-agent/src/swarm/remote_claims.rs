@@ -6,7 +6,7 @@ use overlay_gossip::{GossipHandle, Subscription};
 use overlay_model::{Claim, NodeId, Place, Vni};
 use tokio::time::sleep;
 
-use super::Access;
+use super::{Access, claims::origin};
 use crate::shared::Shared;
 
 /// How long the other nodes take to send their claims in a network to a new subscriber.
@@ -38,13 +38,13 @@ pub(crate) async fn claims_in(
 pub(crate) async fn known_claims(access: &Access, shared: &Shared) -> Vec<(NodeId, Claim)> {
     let observed = access.gossip.observed().await.unwrap_or_default();
     let mut claims: Vec<(NodeId, Claim)> = observed.claims.into_values().collect();
-    let node = access.local.node;
+    let (node, view) = (access.local.node, access.view.borrow().clone());
     let all = shared.directory().all();
     for endpoint in all.values() {
         let vni = endpoint.vni;
         claims.extend(endpoint.addresses().map(|address| {
             let claim = Claim {
-                origin: endpoint.policy.origin.clone(),
+                origin: origin(endpoint, &view),
                 aliases: endpoint.aliases.clone(),
                 task: shared.task_states.of(endpoint, Place { vni, address }),
                 vni,

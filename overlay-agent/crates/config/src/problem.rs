@@ -28,7 +28,7 @@ pub enum Problem {
     NotASubnet { text: String },
     #[error("{net} has host bits set; use {}", net.trunc())]
     HostBits { net: IpNet },
-    #[error("an encrypted network needs its tunnel; remove this key")]
+    #[error("an encrypted network cannot use direct routing; remove this key")]
     NeedsTunnel,
     #[error("no nodes are defined; list the hosts, or set cluster.mode to swarm")]
     NoNodes,

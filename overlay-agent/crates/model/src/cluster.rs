@@ -76,7 +76,11 @@ impl ClusterNetwork {
 
     /// Earlier releases store the option for any network.
     pub fn has_direct_routing(&self) -> bool {
-        self.has_option(Self::DIRECT_ROUTING) && !self.encrypted && !self.ingress
+        self.has_option(Self::DIRECT_ROUTING) && self.allows_direct_routing()
+    }
+
+    pub fn allows_direct_routing(&self) -> bool {
+        !self.encrypted && !self.ingress
     }
 
     fn has_option(&self, name: &str) -> bool {
@@ -161,6 +165,12 @@ pub struct Roots {
 }
 
 impl ClusterView {
+    /// Whether a network follows one of Docker Swarm, whose managers allocate its addresses.
+    pub fn is_dockers_network(&self, vni: Vni) -> bool {
+        let network = self.networks.get(&vni);
+        network.is_some_and(|network| network.docker_network().is_some())
+    }
+
     /// Whether Docker's managers have decided to end the task of a claim.
     pub fn is_ending(&self, claim: &Claim) -> bool {
         let service = claim.task.and_then(|task| self.services.get(&task.service));

@@ -185,6 +185,8 @@ pub enum Origin {
     Pending,
     /// Compose has made it.
     Compose { project: String, service: String },
+    /// It was attached to a network of Docker Swarm without Docker, so Docker's resolver lacks its name. Only claims say so.
+    BesideDocker,
 }
 
 /// An endpoint's own part of its policy. Its network has the rest.
@@ -209,7 +211,7 @@ impl EndpointPolicy {
         match (&self.service, &self.origin) {
             (Some(service), _) => service.stack.as_deref(),
             (None, Origin::Compose { project, .. }) => Some(project),
-            (None, Origin::Plain | Origin::Pending) => None,
+            (None, Origin::Plain | Origin::Pending | Origin::BesideDocker) => None,
         }
     }
 }
@@ -232,7 +234,7 @@ impl Names {
             (Origin::Compose { project, service }, None) => {
                 (Some(format!("{project}_{service}")), Some(project.clone()))
             }
-            (Origin::Plain, None) => (None, None),
+            (Origin::Plain | Origin::BesideDocker, None) => (None, None),
         };
         Some(Self {
             service,

@@ -13,7 +13,7 @@ use std::{
 };
 
 use overlay_docker::engine::Engine;
-use overlay_model::{Claim, ClusterView, NodeId, SHORT_ID, TaskState, Vni, chain};
+use overlay_model::{Claim, ClusterView, NodeId, SHORT_ID, TaskState, Vni, chain, policy::Origin};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 
@@ -28,31 +28,26 @@ const DELAY_PER_ADDRESS: Duration = Duration::from_millis(1);
 /// The longest time between two inspections of a network whose names Docker lacks.
 const MAX_BACKOFF: Duration = Duration::from_mins(1);
 
-/// What Docker had of a network at the last inspection. That is slow on a dense host, so one task stands for all of its node.
+/// The nodes whose dockerd shared the names of a network with this node's at the last inspection.
 #[derive(Default)]
 struct Known {
     nodes: BTreeSet<NodeId>,
-    endpoints: BTreeSet<String>,
-    /// While names are missing: the time of the next inspection, and the wait before it.
+    /// While nodes are missing: the time of the next inspection, and the wait before it.
     retry: Option<(Instant, Duration)>,
 }
 
 impl Known {
-    fn has(&self, (node, claim): &(NodeId, Claim)) -> bool {
-        self.endpoints.contains(&claim.endpoint)
-            || claim.task.is_some() && self.nodes.contains(node)
-    }
-
     /// Asks Docker if necessary.
     async fn has_all(
         &mut self,
-        claims: &[(NodeId, Claim)],
+        nodes: &BTreeSet<NodeId>,
+        view: &ClusterView,
         engine: &Engine,
         network: &str,
     ) -> bool {
         let is_due = self.retry.is_none_or(|(at, _)| at <= Instant::now());
-        if is_due && !claims.iter().all(|it| self.has(it)) {
-            let addresses = engine.resolvable(network).await.unwrap_or_else(|error| {
+        if is_due && !nodes.is_subset(&self.nodes) {
+            let peers = engine.peers(network).await.unwrap_or_else(|error| {
                 debug!(
                     network,
                     error = chain(&error),
@@ -60,17 +55,17 @@ impl Known {
                 );
                 BTreeSet::new()
             });
-            let found = claims
-                .iter()
-                .filter(|(_, it)| addresses.contains(&it.address));
-            (self.nodes, self.endpoints) =
-                found.map(|(node, it)| (*node, it.endpoint.clone())).unzip();
+            // A node that is configured with other addresses than Docker's is never found. Its names then depend on the agent.
+            let members = view.members.values();
+            let found = members
+                .filter(|it| peers.contains(&it.gossip.ip()) || peers.contains(&it.data_path));
+            self.nodes = found.map(|it| it.id).collect();
             let wait = self
                 .retry
                 .map_or(DELAY, |(_, last)| MAX_BACKOFF.min(2 * last));
             self.retry = Some((Instant::now() + wait, wait));
         }
-        let has_all = claims.iter().all(|it| self.has(it));
+        let has_all = nodes.is_subset(&self.nodes);
         if has_all {
             self.retry = None;
         }
@@ -125,11 +120,16 @@ async fn follow(agent: &Agent, engine: &Engine, shared: &Shared) -> Infallible {
         let (mut before, mut verdicts) = (mem::take(&mut networks), BTreeMap::new());
         for (vni, claims) in here {
             let mut has_all = false;
-            if let Some(id) = with_dockers_services_alone(&view, vni) {
+            if let Some(id) = with_dockers_services_alone(&view, vni)
+                && claims
+                    .iter()
+                    .all(|(_, it)| it.origin != Origin::BesideDocker)
+            {
+                let nodes = claims.iter().map(|(node, _)| *node).collect();
                 let known = networks
                     .entry(vni)
                     .or_insert(before.remove(&vni).unwrap_or_default());
-                has_all = known.has_all(&claims, engine, id).await;
+                has_all = known.has_all(&nodes, &view, engine, id).await;
             }
             verdicts.insert(vni, has_all);
         }

@@ -103,8 +103,8 @@ pub fn check_direct_routing(
     is_ingress: bool,
 ) -> Result<(), ChangeRefusal> {
     let check = |value: &str| match is_on(value)? {
-        true if is_encrypted => Err("an encrypted network needs its tunnel".to_owned()),
-        true if is_ingress => Err("the ingress network needs its tunnel".to_owned()),
+        true if is_encrypted => Err("an encrypted network cannot use direct routing".to_owned()),
+        true if is_ingress => Err("the ingress network cannot use direct routing".to_owned()),
         true | false => Ok(()),
     };
     read(options, ClusterNetwork::DIRECT_ROUTING, check).map(drop)

@@ -102,10 +102,12 @@ impl Engine {
         Ok(if_found(self.get(&path).await)?.map(replies::network))
     }
 
-    /// The containers of all nodes whose names this host's resolver has learned from Docker's gossip, by their addresses on a network.
-    pub async fn resolvable(&self, network: &str) -> Result<BTreeSet<IpAddr>, EngineError> {
-        let path = format!("/networks/{}?verbose=true", escaped(network));
-        self.get(&path).await.map(replies::resolvable)
+    /// The advertised addresses of the nodes that share the names of a network by Docker's gossip. Empty unless this node does.
+    ///
+    /// A verbose inspection would list the names themselves, but can panic in Docker 28.5 (`getLBIndex`).
+    pub async fn peers(&self, network: &str) -> Result<BTreeSet<IpAddr>, EngineError> {
+        let path = format!("/networks/{}", escaped(network));
+        self.get(&path).await.map(replies::peers)
     }
 
     /// Creates a network. One that stands for a network of the cluster gets its addresses from the same driver.

@@ -386,14 +386,13 @@ fn mesh_port(port: &Port) -> Option<PortSpec> {
 }
 
 objects! {
-    VerboseNetwork { services: BTreeMap<String, GossipedService> }
-    GossipedService { tasks: Vec<GossipedTask> }
-    GossipedTask { "EndpointIP" => address: String }
+    NetworkPeers { peers: Vec<NetworkPeer> }
+    NetworkPeer { "IP" => address: String }
 }
 
-pub(super) fn resolvable(found: VerboseNetwork) -> BTreeSet<IpAddr> {
-    let tasks = found.services.into_values().flat_map(|it| it.tasks);
-    tasks.filter_map(|task| task.address.parse().ok()).collect()
+pub(super) fn peers(found: NetworkPeers) -> BTreeSet<IpAddr> {
+    let peers = found.peers.into_iter();
+    peers.filter_map(|peer| peer.address.parse().ok()).collect()
 }
 
 objects! {

@@ -19,12 +19,15 @@ fn origin_alias(origin: &Origin) -> Option<String> {
         Origin::Plain => None,
         Origin::Pending => Some(ORIGIN.to_string()),
         Origin::Compose { project, service } => Some(format!("{ORIGIN}{project} {service}")),
+        // Releases before 0.6.0 read a project without a name, which no rule can mean.
+        Origin::BesideDocker => Some(format!("{ORIGIN} ")),
     }
 }
 
 fn read_origin(alias: &str) -> Option<Origin> {
     Some(match alias.strip_prefix(ORIGIN)?.split_once(' ') {
         None => Origin::Pending,
+        Some(("", "")) => Origin::BesideDocker,
         Some((project, service)) => Origin::Compose {
             project: project.to_owned(),
             service: service.to_owned(),
@@ -136,7 +139,11 @@ pub(super) fn written(claim: &Claim) -> Result<Box<[u8]>, ClaimError> {
 /// How many of an endpoint's aliases fit into its claims: name and aliases may take about 450 bytes together.
 pub fn announced_aliases(endpoint: &Attachment) -> usize {
     let digits = bytes_of(&endpoint.id);
-    let origin = origin_alias(&endpoint.policy.origin);
+    let origin = if endpoint.is_dockers {
+        origin_alias(&endpoint.policy.origin)
+    } else {
+        origin_alias(&Origin::BesideDocker)
+    };
     let without = wire::encoded(&Value {
         name: &endpoint.name,
         endpoint: Endpoint::new(&endpoint.id, digits.as_deref()),
@@ -205,6 +212,7 @@ mod tests {
         for origin in [
             Origin::Plain,
             Origin::Pending,
+            Origin::BesideDocker,
             Origin::Compose { project, service },
         ] {
             let mut claim = claim("web", "");

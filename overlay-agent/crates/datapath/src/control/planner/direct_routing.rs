@@ -8,7 +8,7 @@ use overlay_model::{Desired, Encap, UnderlayRoute, Vni, subnet::overlap};
 /// Why the packets of a network with direct routing take the tunnel to a peer.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Obstacle {
-    #[error("the subnet overlaps one of network {0}")]
+    #[error("the subnet overlaps a subnet of network {0}")]
     OtherNetwork(String),
     #[error("the subnet overlaps the host's route to {0}")]
     HostRoute(IpNet),
@@ -22,7 +22,7 @@ pub enum Obstacle {
     NoEthernet,
     #[error("the node is behind router {0}")]
     Router(IpAddr),
-    #[error("the first probes are on their way")]
+    #[error("waiting for the first probe to return")]
     Probing,
     #[error(
         "probes do not return: a source check or a firewall drops them, or the node does not accept direct routing"
