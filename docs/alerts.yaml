@@ -46,6 +46,10 @@ groups:
         expr: overlay_table_entries{table!="new_flows"} / overlay_table_max_entries > 0.7
         for: 5m
         annotations: {summary: "Raise datapath.limits.{{ $labels.table }} on {{ $labels.instance }}."}
+      - alert: OverlayLimitNear
+        expr: overlay_limit_used / overlay_limit_size >= 0.9
+        for: 5m
+        annotations: {summary: "Network {{ $labels.network }} is nearly full ({{ $labels.limit }}), and then no task starts. Run overlay doctor on {{ $labels.instance }}."}
       - alert: OverlayForeignChanges
         expr: increase(overlay_repairs_total[1h]) > 20
         annotations: {summary: "Another program changes what the agent of {{ $labels.instance }} sets up."}

@@ -2,6 +2,7 @@
 
 use std::{fs, time::Duration};
 
+use overlay_cluster::node::Disk;
 use overlay_tests::{
     Container, Swarm, interrupt,
     swarm::{AGREED, Role, await_reply},
@@ -131,17 +132,16 @@ fn a_removed_node_is_shut_out() {
 #[test]
 fn a_lease_is_on_disk_before_its_first_endpoint_is_attached() {
     let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
-    let file = swarm[1].data_dir().join("swarm/view.json");
+    let disk = Disk::new(&swarm[1].data_dir());
     for number in 0..8 {
         let name = format!("n{number}");
         swarm.network(&name, &[]).expect("a network");
 
         let _guest = swarm.guest(1, &name, &name).expect("a container");
 
-        let view = fs::read(&file).expect("a view");
-        let view: Value = serde_json::from_slice(&view).expect("JSON");
-        let mut leases = view["leases"].as_array().expect("leases").iter();
-        assert!(leases.any(|lease| lease["vni"] == 4097 + number), "{name}");
+        let view = disk.view().expect("a view");
+        let mut networks = view.leases.iter().map(|lease| u32::from(lease.vni));
+        assert!(networks.any(|vni| vni == 4097 + number), "{name}");
     }
 }
 
@@ -151,7 +151,7 @@ fn a_service_is_on_disk_before_its_first_task_is_attached() {
     swarm.network("blue", &[]).expect("a network");
     // With it the node has a lease, whose arrival would save the services, too.
     let _guest = swarm.guest(0, "blue", "client").expect("a container");
-    let file = swarm[0].data_dir().join("swarm/view.json");
+    let disk = Disk::new(&swarm[0].data_dir());
     for number in 0..8 {
         let name = format!("web-{number}");
         let task = Container::new(swarm.session(), &name).expect("a container");
@@ -163,8 +163,8 @@ fn a_service_is_on_disk_before_its_first_task_is_attached() {
         task.attach(&swarm[0], "blue", &["--service", &name])
             .expect("a task");
 
-        let view = fs::read_to_string(&file).expect("a view");
-        assert!(view.contains(&name), "{name}");
+        let view = disk.view().expect("a view");
+        assert!(view.services.values().any(|it| it.name == name), "{name}");
     }
 }
 

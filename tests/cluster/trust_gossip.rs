@@ -7,6 +7,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use overlay_cluster::node::Disk;
 use overlay_gossip::{
     core::Kind,
     forge::{Fields, Forger, Named},
@@ -94,8 +95,7 @@ struct Scene {
 }
 
 fn view_of(host: &Host) -> ClusterView {
-    let file = fs::read(host.data_dir().join("swarm/view.json")).expect("a view");
-    serde_json::from_slice(&file).expect("a view")
+    Disk::new(&host.data_dir()).view().expect("a view")
 }
 
 fn cluster_of(manager: &Host) -> String {

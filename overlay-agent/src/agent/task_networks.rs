@@ -71,10 +71,9 @@ fn changes(
     let mut changes = Changes::default();
     let mut tasks: BTreeMap<(ServiceId, NamespaceId), Vec<&Arc<Attachment>>> = BTreeMap::new();
     // After a restart the view may be older than the last endpoints.
-    // Docker decides about its own containers.
     let known = endpoints
         .values()
-        .filter(|endpoint| endpoint.service_index <= view.index && !endpoint.is_dockers);
+        .filter(|endpoint| endpoint.service_index <= view.index);
     for endpoint in known {
         let Some(id) = endpoint.service else {
             continue;
@@ -209,7 +208,12 @@ impl TaskNetworks {
             // No attach begins or ends between the two.
             let (attaching, endpoints) = {
                 let attaching = self.agent.attaching.0.lock();
-                (attaching.clone(), plane.shared.directory().all())
+                let directory = plane.shared.directory();
+                // Docker decides about its own containers.
+                let ours = directory.iter().filter(|it| !it.is_dockers);
+                let ours =
+                    ours.filter_map(|it| Some((it.id.clone(), Arc::clone(directory.get(&it.id)?))));
+                (attaching.clone(), ours.collect())
             };
             let changes = changes(&view, &endpoints, &leaving_ids, &attaching);
             // Tasks join new networks before they leave old ones, so that they always have a network.

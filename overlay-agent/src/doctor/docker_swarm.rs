@@ -1,6 +1,6 @@
 //! What only Docker's managers know. Other nodes get empty answers, and another check reports a Docker that gives none.
 
-use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use overlay_docker::engine::{Engine, EngineError};
 use overlay_model::{Member, NodeId};
@@ -21,17 +21,6 @@ pub(super) async fn ready_nodes(agent: &Agent, access: &Access) -> BTreeSet<Node
     let is_ready = |member: &Member| member.docker_node().is_some_and(|id| ready.contains(id));
     let members = members(access).into_iter().map(|(member, _)| member);
     members.filter(is_ready).map(|member| member.id).collect()
-}
-
-/// The addresses of all services and tasks, also of tasks that do not run yet.
-pub(super) async fn allocated_addresses(agent: &Agent) -> BTreeSet<IpAddr> {
-    ask(agent, async |engine: Engine| {
-        let services = engine.services().await?.objects.into_iter();
-        let tasks = engine.wanted_tasks().await?.into_iter();
-        let vips = services.flat_map(|service| service.addresses.into_values());
-        Ok(vips.chain(tasks.flat_map(|task| task.addresses)).collect())
-    })
-    .await
 }
 
 async fn ask<T: Default, F>(agent: &Agent, question: impl FnOnce(Engine) -> F) -> T

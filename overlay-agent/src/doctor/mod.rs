@@ -14,6 +14,7 @@ pub(crate) mod engine;
 mod gateway;
 mod host;
 mod interface_counters;
+mod limits;
 mod names;
 mod offload;
 mod options;
@@ -38,7 +39,7 @@ use overlay_cluster::pki::Validity;
 use overlay_config::DockerSettings;
 use overlay_datapath::{bpf::map_uses, control::Expected};
 use overlay_docker::engine::Engine;
-use overlay_model::{ClusterNetwork, chain, policy::Names};
+use overlay_model::{chain, policy::Names};
 use rules::ClusterPorts;
 pub(crate) use rules::{ban, check_opened_chains, check_output_rules, dropping_rule};
 use tokio::time::timeout;
@@ -49,7 +50,7 @@ use crate::{
     owner::{self, Owner},
     problems::{Kind, Listed},
     shared::Shared,
-    status,
+    status::{self, limits::DockerUse},
     swarm::{Plane, how_to_join},
 };
 
@@ -70,12 +71,13 @@ pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
         gossip: access.local.gossip.port(),
         manager: access.manager().map(|_| access.local.listen.port()),
     });
-    let (checks, allocated) = tokio::join!(
+    let (checks, docker) = tokio::join!(
         this_host_at_rest(agent, &plane, ports),
-        docker_swarm::allocated_addresses(agent)
+        DockerUse::read(agent)
     );
     let mut checks = checks?;
-    checks.extend(subnets::nearly_full(&plane.shared, &allocated));
+    let used = status::limits::all(&plane.shared, &docker);
+    checks.extend(limits::nearly_full(&used, docker.waiting));
     let mut of_cluster = Vec::new();
     if let Ok(access) = agent.access() {
         let (report, tested) =
@@ -341,18 +343,6 @@ fn finding(
         fail(name, detail, remedy)
     } else {
         warn(name, detail, remedy)
-    }
-}
-
-/// The networks of the cluster, also those that this node does not have.
-fn all_networks(shared: &Shared) -> Vec<ClusterNetwork> {
-    let zone = shared.names.zone();
-    let networks = &zone.view().networks;
-    // A static cluster has no view.
-    if networks.is_empty() {
-        shared.desired().networks.clone()
-    } else {
-        networks.values().cloned().collect()
     }
 }
 

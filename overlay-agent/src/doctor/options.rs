@@ -4,14 +4,14 @@ use overlay_api::types::Check;
 use overlay_cluster::state::{misspelt_options, only_docker_encrypts};
 use overlay_model::spelling::likely_key;
 
-use super::{all_networks, warn};
+use super::warn;
 use crate::shared::Shared;
 
 const NAME: &str = "options";
 
 pub(super) fn mistakes(shared: &Shared) -> Vec<Check> {
     let mut checks = Vec::new();
-    for known in all_networks(shared) {
+    for known in shared.all_networks() {
         let name = &known.network.name;
         // The check of policies has a better remedy for their lists.
         let misspelt = misspelt_options(&known.options).filter(|it| likely_key(it.0).is_none());

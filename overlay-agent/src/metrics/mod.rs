@@ -3,14 +3,14 @@
 mod process;
 mod snapshot;
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc, time::Instant};
 
 use overlay_metrics::{Problem, ServiceTotals, page};
 use overlay_model::chain;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::{agent::Agent, clock::unix_time};
+use crate::{agent::Agent, clock::unix_time, status::limits::DockerUse};
 
 /// What lasts from page to page.
 #[derive(Debug)]
@@ -19,6 +19,8 @@ struct Collector {
     /// When the agent started, seconds since 1970.
     started_unix_s: u64,
     totals: Mutex<ServiceTotals>,
+    /// With the time at which Docker was asked.
+    docker: Mutex<Option<(Instant, DockerUse)>>,
 }
 
 /// Serves metrics at this address until the future is dropped.
@@ -28,6 +30,7 @@ pub(crate) async fn serve(place: SocketAddr, agent: Arc<Agent>, problem: watch::
         agent,
         started_unix_s: started.as_secs(),
         totals: Mutex::default(),
+        docker: Mutex::default(),
     });
     let make = move || {
         let collector = Arc::clone(&collector);

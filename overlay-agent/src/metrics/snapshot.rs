@@ -1,6 +1,9 @@
 //! Collects a snapshot from the same sources as the answers to requests.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use overlay_api::{
     ApiError,
@@ -14,7 +17,11 @@ use super::{Collector, process};
 use crate::{
     problems::Kind,
     shared::Shared,
-    status::{stats, status, traffic::totals},
+    status::{
+        limits::{self, DockerUse},
+        stats, status,
+        traffic::totals,
+    },
     swarm::Access,
 };
 
@@ -24,6 +31,9 @@ const TASK_STATES: [TaskState; 4] = [
     TaskState::Unhealthy,
     TaskState::Draining,
 ];
+
+/// How long Docker's answers serve further scrapes. Listing thousands of tasks is expensive.
+const DOCKER_INTERVAL: Duration = Duration::from_mins(1);
 
 impl Collector {
     pub(super) async fn snapshot(&self) -> Result<Snapshot, ApiError> {
@@ -52,6 +62,7 @@ impl Collector {
         let Ok(plane) = self.agent.plane() else {
             return Ok(None);
         };
+        let docker = self.docker_use().await;
         let stats = stats(&self.agent).await?;
         let traffic = totals(&self.agent).await?;
         let service_volumes = self.totals.lock().update(&traffic).clone();
@@ -61,7 +72,18 @@ impl Collector {
             service_volumes,
             endpoints: endpoints(&plane.shared),
             tasks: access.map_or_else(BTreeMap::new, |access| tasks(&plane.shared, access)),
+            limits: limits::all(&plane.shared, &docker),
         }))
+    }
+
+    async fn docker_use(&self) -> DockerUse {
+        let last = self.docker.lock().clone();
+        if let Some((_, known)) = last.filter(|(at, _)| at.elapsed() < DOCKER_INTERVAL) {
+            return known;
+        }
+        let read = DockerUse::read(&self.agent).await;
+        *self.docker.lock() = Some((Instant::now(), read.clone()));
+        read
     }
 }
 

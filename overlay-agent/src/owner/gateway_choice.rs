@@ -13,12 +13,9 @@ use tracing::info;
 
 use super::{Allocation, Owner, gateway_record::GatewayRecord};
 use crate::{
-    plumbing::{docker_gateway, docker_ranges, reliance},
+    plumbing::{docker_bridges::MAX_PORTS, docker_gateway, docker_ranges, reliance},
     shared::Directory,
 };
-
-/// The kernel's limit for one bridge.
-const MAX_PORTS: usize = 1023;
 
 /// One part in so many of the bridge stays free for the containers of Docker's overlay driver, which have no other gateway.
 const RESERVE: usize = 8;

@@ -5,6 +5,7 @@ pub(crate) mod boot;
 #[cfg(test)]
 mod datapath_tests;
 mod dns;
+pub(crate) mod docker_bridges;
 pub(crate) mod docker_gateway;
 pub(crate) mod docker_ranges;
 pub(crate) mod firewall;

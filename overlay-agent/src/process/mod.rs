@@ -67,6 +67,7 @@ pub fn run(settings: Settings, cancel: CancellationToken) -> BoxFuture<'static, 
 
 async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<()> {
     plumbing::store::adopt();
+    systemd::check_bpf_mount()?;
     docker::stand_by(&settings, &cancel).await?;
     if cancel.is_cancelled() {
         return Ok(());

@@ -1,13 +1,27 @@
 //! Tells systemd how the agent is, as `sd_notify(3)` describes it. Without systemd nothing happens.
 
-use std::{future::pending, sync::Arc};
+use std::{env, future::pending, sync::Arc};
 
+use anyhow::{Result, ensure};
+use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
 use overlay_model::chain;
 use sd_notify::NotifyState;
 use tokio::time::interval;
 use tracing::warn;
 
 use crate::{agent::Agent, owner};
+
+/// Fails if the unit names a BPF file system that is not mounted. `ExecStartPre` would make systemd read all containers' mounts once more.
+pub(super) fn check_bpf_mount() -> Result<()> {
+    let is_bpffs = |path: &_| statfs(path).is_ok_and(|it| it.filesystem_type() == BPF_FS_MAGIC);
+    ensure!(
+        env::var_os("OVERLAY_BPF_MOUNT")
+            .as_deref()
+            .is_none_or(is_bpffs),
+        "run-overlay-bpf.mount could not mount a BPF file system"
+    );
+    Ok(())
+}
 
 /// Commands are answered from now on.
 pub(crate) fn ready() {

@@ -25,8 +25,8 @@ use overlay_datapath::{
 };
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{
-    Desired, Encap, HostGateway, HostPort, NodeId, PeerId, PortKey, TransitPools, UnderlayRoute,
-    Vni,
+    ClusterNetwork, Desired, Encap, HostGateway, HostPort, NodeId, PeerId, PortKey, TransitPools,
+    UnderlayRoute, Vni,
 };
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
@@ -182,6 +182,18 @@ impl Shared {
     /// For the owner.
     pub(crate) fn set_desired(&self, desired: Arc<Desired>) {
         *self.desired.write() = desired;
+    }
+
+    /// The networks of the cluster, also those that this node does not have.
+    pub(crate) fn all_networks(&self) -> Vec<ClusterNetwork> {
+        let zone = self.names.zone();
+        let networks = &zone.view().networks;
+        // A static cluster has no view.
+        if networks.is_empty() {
+            self.desired().networks.clone()
+        } else {
+            networks.values().cloned().collect()
+        }
     }
 
     /// The managers had no addresses of a network to spare, or did not answer in time.

@@ -2,6 +2,7 @@
 
 mod control_counts;
 pub(crate) mod endpoints;
+pub(crate) mod limits;
 pub(crate) mod local;
 pub(crate) mod managers;
 pub(crate) mod networks;

@@ -112,7 +112,7 @@ pub(super) async fn start(
     tasks.spawn_graceful("node", node_task.run(tasks.token()));
     let local = &node.local();
     let mut views = node.view();
-    let view = watcher::with_chosen_addresses(Arc::clone(&views.borrow_and_update()));
+    let view = watcher::with_chosen_addresses(Arc::clone(&views.borrow_and_update()), None);
 
     let (mut cluster, own_claims, listening) = initial_cluster(context, local, view)?;
     let joined = groups::wanted(&listening, cluster.view());

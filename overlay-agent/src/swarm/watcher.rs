@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use overlay_gossip::GossipHandle;
-use overlay_model::{ClusterView, NodeId, Vni};
+use overlay_model::{ClusterService, ClusterView, NodeId, Vni};
 use tokio::sync::{mpsc, watch};
 
 use super::SwarmEvent;
@@ -16,22 +16,34 @@ pub(super) fn gossip_addresses(view: &ClusterView) -> BTreeMap<NodeId, SocketAdd
 }
 
 /// The view with the virtual addresses that Docker's swarm has chosen for its services.
-pub(super) fn with_chosen_addresses(view: Arc<ClusterView>) -> Arc<ClusterView> {
+///
+/// `former` is an earlier view, and the result for it. Services that have not changed since are shared with that result, so that
+/// no task plans them again.
+pub(super) fn with_chosen_addresses(
+    view: Arc<ClusterView>,
+    former: Option<(&ClusterView, &ClusterView)>,
+) -> Arc<ClusterView> {
     let subnets = |vni: Vni| {
         let network = view.networks.get(&vni);
         network.map_or_else(Vec::new, |network| network.network.subnets.clone())
     };
-    let services = view.services.iter();
-    let changed: Vec<_> = services
-        .filter_map(|(id, service)| Some((*id, service.with_chosen_addresses(subnets)?)))
+    let former = former.filter(|(received, _)| received.networks == view.networks);
+    let shown = |id, service: &Arc<ClusterService>| match former {
+        Some((received, shown)) if received.services.get(id) == Some(service) => {
+            shown.services.get(id).cloned()
+        }
+        Some(_) | None => service.with_chosen_addresses(subnets).map(Arc::new),
+    };
+    let dockers = view.services.iter();
+    let dockers = dockers.filter(|(_, it)| it.labels.contains_key(ClusterService::ADDRESSES));
+    let changed: Vec<_> = dockers
+        .filter_map(|(id, service)| Some((*id, shown(id, service)?)))
         .collect();
     if changed.is_empty() {
         return view;
     }
     let mut view = ClusterView::clone(&view);
-    let changed = changed.into_iter();
-    view.services
-        .extend(changed.map(|(id, service)| (id, Arc::new(service))));
+    view.services.extend(changed);
     Arc::new(view)
 }
 
@@ -43,8 +55,14 @@ pub(super) async fn forward(
     swarm_events: mpsc::UnboundedSender<SwarmEvent>,
     names: Arc<Names>,
 ) {
+    let mut former: Option<(Arc<ClusterView>, Arc<ClusterView>)> = None;
     while views.changed().await.is_ok() {
-        let latest = with_chosen_addresses(Arc::clone(&views.borrow_and_update()));
+        let received = Arc::clone(&views.borrow_and_update());
+        let known = former
+            .as_ref()
+            .map(|(received, shown)| (&**received, &**shown));
+        let latest = with_chosen_addresses(Arc::clone(&received), known);
+        former = Some((received, Arc::clone(&latest)));
         // Keys first: a removed node must not read the next messages.
         let sent = async {
             gossip.set_keys(latest.keys.clone()).await?;

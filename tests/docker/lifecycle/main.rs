@@ -7,6 +7,7 @@
 mod absent_agent;
 mod administrator;
 mod apps;
+mod dense;
 mod dockers_needs;
 mod documents;
 mod gateway;

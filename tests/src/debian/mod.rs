@@ -3,6 +3,7 @@
 pub mod docker;
 mod hosts;
 pub mod shared;
+pub mod wear;
 
 use std::{
     fs,

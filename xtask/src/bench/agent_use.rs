@@ -17,6 +17,9 @@ const TICKS_PER_SECOND: f64 = 100.0;
 /// Indices of user and system time in /proc/PID/stat, counted from the state that follows the name.
 const TIMES: [usize; 2] = [11, 12];
 
+/// The same with those of the children that it has waited for.
+const ALL_TIMES: [usize; 4] = [11, 12, 13, 14];
+
 /// A process, by its directory below `/proc`.
 pub(super) struct Process(PathBuf);
 
@@ -48,7 +51,13 @@ impl Process {
 
     pub(super) fn processor_seconds(&self) -> Result<f64> {
         let stat = files::read(&self.0.join("stat"))?;
-        parse(&stat).context("could not parse the CPU time in /proc")
+        parse(&stat, &TIMES).context("could not parse the CPU time in /proc")
+    }
+
+    /// Includes the children that have ended.
+    pub(super) fn total_seconds(&self) -> Result<f64> {
+        let stat = files::read(&self.0.join("stat"))?;
+        parse(&stat, &ALL_TIMES).context("could not parse the CPU time in /proc")
     }
 
     /// Waits, and returns the percentage of a core that each process has taken meanwhile.
@@ -63,11 +72,11 @@ impl Process {
     }
 }
 
-fn parse(stat: &str) -> Option<f64> {
+fn parse(stat: &str, times: &[usize]) -> Option<f64> {
     // The name may contain spaces and parentheses.
     let (_, rest) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = rest.split_whitespace().collect();
-    let ticks = TIMES
+    let ticks = times
         .iter()
         .map(|index| fields.get(*index)?.parse::<f64>().ok());
     Some(ticks.sum::<Option<f64>>()? / TICKS_PER_SECOND)
@@ -81,7 +90,7 @@ mod tests {
     fn user_and_system_time_are_added() {
         let stat = "17 (a (b) c) S 1 17 17 0 -1 4194560 900 0 3 0 150 50 0 0 20 0 5 0 100 1000 200";
 
-        assert_eq!(parse(stat), Some(2.0));
-        assert_eq!(parse("17"), None);
+        assert_eq!(parse(stat, &TIMES), Some(2.0));
+        assert_eq!(parse("17", &TIMES), None);
     }
 }

@@ -7,12 +7,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Error, Result, ensure};
 use overlay_tests::{
     Session, Wiring,
     debian::{
         Booted,
         docker::{self, IMAGE, ImageStore},
+        wear,
     },
     interrupt,
     swarm::AGREED,
@@ -29,7 +30,7 @@ use super::{
 use crate::{
     build::ToolOptions,
     debian::{DEFAULT_RELEASE, RootfsBuilder},
-    package, workspace,
+    files, package, workspace,
 };
 
 pub(super) const OURS: &str = "overlay-ebpf:latest";
@@ -40,7 +41,10 @@ const REPLICAS: u32 = 12;
 /// Services that are created at the same time.
 const TOGETHER: u32 = 5;
 
-/// The program of the service that is updated. All others sleep.
+/// One service in so many publishes a port.
+const PUBLISHING: u32 = 4;
+
+/// The program of the services that publish a port. All others sleep.
 const SERVER: &[&str] = &[
     "python3",
     "-S",
@@ -48,7 +52,10 @@ const SERVER: &[&str] = &[
     include_str!("../../../tests/docker/containers/answer.py"),
 ];
 
-/// A client on the switch, and the port that it asks two hundred times a second.
+/// Looks up names two hundred times a second.
+const LOOKUPS: &str = include_str!("../../../tests/docker/lifecycle/lookups.py");
+
+/// A client on the switch, and the port of `s0`, which it asks two hundred times a second. The port of each other service is its number higher.
 const CLIENT: &str = "192.0.2.200";
 const PORT: u16 = 8080;
 const CLIENTS: u32 = 4;
@@ -65,11 +72,11 @@ const RESTARTS: u32 = 3;
 #[group(skip)]
 pub(crate) struct Options {
     /// Numbers of services, each with twelve tasks, at which to measure
-    #[arg(long, value_delimiter = ',', default_values_t = [10, 100], value_parser = clap::value_parser!(u32).range(2..=400))]
+    #[arg(long, value_delimiter = ',', default_values_t = [14, 100, 167], value_parser = clap::value_parser!(u32).range(2..=400))]
     services: Vec<u32>,
 
     /// The same for Docker's driver, whose bridges have at most 1023 ports
-    #[arg(long, value_delimiter = ',', num_args = 0.., default_values_t = [10, 30], value_parser = clap::value_parser!(u32).range(2..=80))]
+    #[arg(long, value_delimiter = ',', num_args = 0.., default_values_t = [14], value_parser = clap::value_parser!(u32).range(2..=80))]
     docker_services: Vec<u32>,
 
     #[command(flatten)]
@@ -91,6 +98,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     super::with_agent(tooling, &PACKAGES, |binaries| {
         let packages = package::of_programs("bench", workspace::root(), binaries, tooling)?;
         println!("{}", machine::description(Placement::Anywhere));
+        measure_wear(&packages.deb, tooling)?.print(&[]);
         for (driver, sizes) in drivers.into_iter().filter(|(_, sizes)| !sizes.is_empty()) {
             let mut host = DenseHost::boot(driver, &packages.deb, tooling)?;
             for size in sizes {
@@ -101,23 +109,58 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     })
 }
 
+fn measure_wear(package: &Path, tooling: &ToolOptions) -> Result<Report> {
+    let hosts = boot_swarm(("wear", &["a", "b"]), OURS, package, tooling)?;
+    eprintln!(
+        "measuring writes to disk among {} services …",
+        wear::SERVICES
+    );
+    let (mut report, case) = (Report::default(), format!("{} services", wear::SERVICES));
+    for (driver, wear) in [DOCKERS, OURS].into_iter().zip(wear::measure(&hosts)?) {
+        report.add(
+            driver,
+            &case,
+            "idle_worker_writes_per_restart",
+            "B",
+            wear.restart.into(),
+        );
+        report.add(
+            driver,
+            &case,
+            "raft_log_per_service",
+            "B",
+            wear.service.into(),
+        );
+    }
+    Ok(report)
+}
+
 /// A swarm of one host, which only has the package if `driver` is ours.
 pub(super) fn boot_host(driver: &str, package: &Path, tooling: &ToolOptions) -> Result<Booted> {
+    let session = if driver == OURS { "tasks" } else { "dockers" };
+    boot_swarm((session, &["a"]), driver, package, tooling)
+}
+
+fn boot_swarm(
+    (session, names): (&str, &[&str]),
+    driver: &str,
+    package: &Path,
+    tooling: &ToolOptions,
+) -> Result<Booted> {
     let maker = RootfsBuilder(tooling.install());
     let tree = maker.hosts_with_docker(DEFAULT_RELEASE)?;
     let mut files = docker::files(maker.image()?, None);
     files.push((package.to_owned(), "overlay.deb"));
-    let session = Session::open(if driver == OURS { "tasks" } else { "dockers" })?;
     let hosts = Booted::boot(
-        session,
+        Session::open(session)?,
         Wiring::default().at_full_speed(),
         &tree,
-        &["a"],
+        names,
         &files,
     )?;
     hosts.start_docker(ImageStore::Classic, SERVER)?;
     if driver == OURS {
-        hosts.sh(0, docker::INSTALL_PACKAGE)?;
+        hosts.on_each(|place| hosts.sh(place, docker::INSTALL_PACKAGE).map(drop))?;
     }
     hosts.form_docker_swarm()?;
     println!("{}", hosts.describe_docker()?);
@@ -139,11 +182,12 @@ impl DenseHost {
         hosts.sh(
             0,
             &format!(
-                "docker network create --driver {driver} --subnet 10.64.0.0/16 dense
+                "docker network create --driver {driver} --subnet 10.64.0.0/16 --attachable dense
                 docker service create --quiet --no-resolve-image --name s0 --network dense \
                     --replicas {REPLICAS} --publish {PORT}:80 --label overlay.allow-to=s1:80 \
                     --health-cmd 'curl -sf localhost' --health-interval 1h --health-start-period 2m \
-                    --health-start-interval 1s --update-parallelism 4 --update-monitor 1ms {IMAGE}"
+                    --health-start-interval 1s --update-parallelism 4 --update-monitor 1ms {IMAGE}
+                docker run --detach --name resolving --network dense {IMAGE} tail --follow /dev/null"
             ),
         )?;
         Ok(Self {
@@ -159,10 +203,13 @@ impl DenseHost {
         let mut add = |metric: &str, unit, value| report.add(driver, &case, metric, unit, value);
 
         let (begun, new) = (Instant::now(), (services - self.services) * REPLICAS);
-        let last = self.grow(services)?;
+        let (last, attach) = self.grow(services)?;
         add("start_new_tasks", "s", begun.elapsed().as_secs_f64());
         add("new_tasks", "", new.into());
         add("start_each_of_the_last", "s", last);
+        if driver == OURS {
+            add("agent_cpu_for_each_of_the_last", "ms", 1000.0 * attach);
+        }
         let failed = "docker service ps --format '{{.Error}}' $(docker service ls --quiet)";
         let failed = self.hosts.sh(0, failed)?;
         let failed = failed.lines().filter(|error| !error.is_empty());
@@ -194,50 +241,112 @@ impl DenseHost {
             add("update", "s", self.seconds(update)?);
             return Ok(report);
         }
-        let address: IpAddr = self.hosts.address(0).parse()?;
-        let port = Target::http(&self.hosts.switch()?, (address, PORT).into());
-        port.await_answer(AGREED)?;
-        let load = port.load(CLIENTS, INTERVAL);
+        let (address, switch): (IpAddr, _) = (self.hosts.address(0).parse()?, self.hosts.switch()?);
+        let port = |number: u32| {
+            Ok::<_, Error>(Target::http(
+                &switch,
+                (address, PORT + u16::try_from(number)?).into(),
+            ))
+        };
+        let publishing = (0..services).filter(|number| number.is_multiple_of(PUBLISHING));
+        for number in publishing.clone() {
+            port(number)?.await_answer(AGREED)?;
+        }
+        add(
+            "tasks_behind_ports",
+            "",
+            count(publishing.count())? * f64::from(REPLICAS),
+        );
+        let load = port(0)?.load(CLIENTS, INTERVAL);
+        self.start_lookups()?;
         add("update", "s", self.seconds(update)?);
         for _ in 0..RESTARTS {
+            let before = self.seconds_of_systemd_and_agent()?;
             let restart = self.seconds("systemctl restart overlay-agent")?;
             add("restart_agent", "s", restart);
             interrupt::pause(IDLE / 6)?;
+            add(
+                "restart_cpu",
+                "s",
+                self.seconds_of_systemd_and_agent()? - before,
+            );
         }
         let record = load.stop()?;
         add("requests", "", count(record.attempts().len())?);
         add("failed_requests", "", count(record.failures().count())?);
+        let [lookups, failed] = self.stop_lookups()?;
+        add("lookups", "", lookups);
+        add("failed_lookups", "", failed);
         Ok(report)
     }
 
-    /// Adds services, each of which may talk to the next. Returns the seconds for each task of the last ones.
-    fn grow(&mut self, services: u32) -> Result<f64> {
+    /// Adds services, each of which may talk to the next. Returns the seconds for each task of the last ones, and the agent's CPU
+    /// time among them.
+    fn grow(&mut self, services: u32) -> Result<(f64, f64)> {
         let mut progress = Progress::new((services - self.services).div_ceil(TOGETHER).into());
-        let mut each = 0.0;
+        let agent = (self.driver == OURS).then(|| self.main_process("overlay-agent"));
+        let agent = agent.transpose()?;
+        let cpu = || agent.as_ref().map_or(Ok(0.0), Process::total_seconds);
+        let mut each = (0.0, 0.0);
         while self.services < services {
-            let end = services.min((self.services / TOGETHER + 1) * TOGETHER);
+            // The last ones are always equally many.
+            let end = services - (services - self.services - 1) / TOGETHER * TOGETHER;
             progress.step(&format!("{}: starting {end} services", self.driver));
             let mut script = String::new();
             for number in self.services..end {
                 let (before, next) = (number - 1, (number + 1) % services);
+                let (label, program) = if number.is_multiple_of(PUBLISHING) {
+                    (format!("publish={}:80", u32::from(PORT) + number), "")
+                } else {
+                    (format!("allow-from=s{before}:80"), "sleep infinity")
+                };
                 writeln!(
                     script,
                     "docker service create --detach --no-resolve-image --name s{number} --network dense \
-                     --replicas {REPLICAS} --label overlay.allow-from=s{before}:80 \
-                     --label 'overlay.allow-to=s{next}:80 internet:443' {IMAGE} sleep infinity"
+                     --replicas {REPLICAS} --label overlay.{label} \
+                     --label 'overlay.allow-to=s{next}:80 internet:443' {IMAGE} {program}"
                 )?;
             }
-            let begun = Instant::now();
+            let (begun, before) = (Instant::now(), cpu()?);
             self.hosts.sh(0, &script)?;
             // Docker's own lists take too long.
-            let wanted = (end - 1) * REPLICAS;
-            let run = format!("sleep 1; test $(pgrep --count --exact sleep) -ge {wanted}");
+            let wanted = end * REPLICAS;
+            let run =
+                format!("sleep 1; test $(pgrep --count --exact 'sleep|python3') -ge {wanted}");
             let started = self.hosts.await_success_within(STARTED, 0, &run);
             started.with_context(|| format!("the tasks of {end} services did not start"))?;
-            each = begun.elapsed().as_secs_f64() / f64::from((end - self.services) * REPLICAS);
+            let tasks = f64::from((end - self.services) * REPLICAS);
+            each = (
+                begun.elapsed().as_secs_f64() / tasks,
+                (cpu()? - before) / tasks,
+            );
             self.services = end;
         }
         Ok(each)
+    }
+
+    fn start_lookups(&self) -> Result<()> {
+        files::write(&self.hosts.shared("lookups.py"), LOOKUPS)?;
+        let start = "docker exec resolving rm -f /stop
+            docker exec --interactive resolving python3 -S - s0 tasks.s0 </share/lookups.py >/share/lookups 2>&1 &";
+        self.hosts.sh(0, start).map(drop)
+    }
+
+    /// Returns the number of all lookups, and of those that have failed.
+    fn stop_lookups(&self) -> Result<[f64; 2]> {
+        self.hosts.sh(0, "docker exec resolving touch /stop")?;
+        self.hosts.await_success(0, "test -s /share/lookups")?;
+        let printed = files::read(&self.hosts.shared("lookups"))?;
+        let mut numbers = printed.split_whitespace().map_while(|it| it.parse().ok());
+        let both = numbers.next().zip(numbers.next());
+        both.map(Into::into)
+            .with_context(|| format!("the lookups have failed: {printed}"))
+    }
+
+    /// systemd's time includes that of the agents that have ended. An agent's includes the setup of its sandbox.
+    fn seconds_of_systemd_and_agent(&self) -> Result<f64> {
+        let systemd = Process::at(self.hosts[0].path("proc/1"));
+        Ok(systemd.total_seconds()? + self.main_process("overlay-agent")?.total_seconds()?)
     }
 
     fn seconds(&self, script: &str) -> Result<f64> {

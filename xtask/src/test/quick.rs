@@ -85,6 +85,7 @@ pub(super) const FEATURES: &[&str] = &[
     "the_tutorial_runs_as_written",
     "names_of_services_outlive_the_agent",
     "are_left_to_dockerd",
+    "name_a_full_ingress_network",
     "host_binding_holds",
     "leaves_the_port_of_a_removed_container",
     "a_purge_undoes_them",

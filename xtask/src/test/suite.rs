@@ -153,7 +153,7 @@ impl Suite {
             Self::Upgrade => format!("binary(=upgrade) - test({ENCRYPTED})"),
             // Those have no use for an earlier release.
             Self::Package => {
-                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(tasks::) - test(troubles::) - test(worker::) - test(harmless::) - test(rules::) - test(apps::) - test(absent_agent::) - test(dockers_needs::) - test(mesh::) - test(gateway::)".to_owned()
+                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(tasks::) - test(troubles::) - test(worker::) - test(harmless::) - test(rules::) - test(apps::) - test(absent_agent::) - test(dockers_needs::) - test(mesh::) - test(gateway::) - test(dense::)".to_owned()
             }
             Self::Engines(_) => "binary(=containers) + (binary(=stacks) & test(usual::)) \
                 + (binary(=lifecycle) - test(documents::) - test(release::) - test(apps::) - test(mesh::)) + (binary(=package) & test(contents::))"

@@ -1,6 +1,6 @@
 //! All writes to a node's files go through this module, so that simulations can fail each of them in turn.
 
-use std::path::Path;
+use std::{fs::File, io::Write as _, path::Path};
 
 #[cfg(test)]
 pub(crate) use faults::{Faults, check};
@@ -17,6 +17,17 @@ pub(crate) fn check(_path: &Path) -> std::io::Result<()> {
 pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<(), FileError> {
     check(path).map_err(FileError::of("write", path))?;
     overlay_files::replace(path, &path.with_extension("new"), content)
+}
+
+/// Appends to a file that exists. Unless `is_durable`, a power failure may lose the content, or a part of it.
+pub(crate) fn append(path: &Path, content: &[u8], is_durable: bool) -> Result<(), FileError> {
+    let write = || {
+        check(path)?;
+        let mut file = File::options().append(true).open(path)?;
+        file.write_all(content)?;
+        if is_durable { file.sync_data() } else { Ok(()) }
+    };
+    write().map_err(FileError::of("write", path))
 }
 
 /// Renames a file or a directory durably.

@@ -12,4 +12,4 @@ mod snapshot;
 pub use families::page;
 pub use server::{PATH, Problem, serve};
 pub use service_totals::{ServiceTotals, ServiceVolumes, Volumes};
-pub use snapshot::{Certificates, Consensus, Plane, Process, Snapshot};
+pub use snapshot::{Certificates, Consensus, Limit, LimitKind, Plane, Process, Snapshot};

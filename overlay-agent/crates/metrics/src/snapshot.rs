@@ -38,6 +38,27 @@ pub struct Plane {
     pub endpoints: BTreeMap<String, u64>,
     /// Tasks of this node by the name of their service and their state. A task on two networks counts twice.
     pub tasks: BTreeMap<(String, TaskState), u64>,
+    pub limits: Vec<Limit>,
+}
+
+/// How much is in use of something that each task of a network needs.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Limit {
+    pub kind: LimitKind,
+    pub network: String,
+    pub used: u64,
+    pub size: u64,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum LimitKind {
+    /// The addresses of a network of this driver.
+    Ipv4Subnet,
+    Ipv6Subnet,
+    /// The addresses of Docker's ingress network.
+    Ingress,
+    /// The ports of this host's bridge for one of Docker's own networks.
+    Bridge,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

@@ -130,6 +130,9 @@ impl ClusterService {
     /// The label with the tasks that Docker's managers have decided to end and that still run, separated by commas.
     pub const ENDING: &str = "overlay.docker.ending";
 
+    /// The labels that change when tasks start or end.
+    pub const OF_TASKS: [&str; 4] = [Self::ENDING, Self::IDLE, Self::MOVING, Self::YIELDED];
+
     /// The value of the label [`Self::ALIASES`]. Aliases with its separators are left out: no resolver asks for those.
     pub fn aliases_label(aliases: &BTreeMap<Vni, Vec<String>>) -> String {
         let of_network = |(vni, aliases): (&Vni, &Vec<String>)| {

@@ -84,6 +84,8 @@ pub(super) struct Containers<'a> {
     has_created: bool,
     /// The data plane that knows their health.
     plane: Weak<Plane>,
+    /// The view with which all of them were last compared.
+    assigned: Arc<ClusterView>,
     /// What their own labels say about their policies, once that is known.
     policies: BTreeMap<String, EndpointPolicy>,
     /// Containers that end when their connections have.
@@ -112,6 +114,7 @@ impl<'a> Containers<'a> {
             listing: JoinSet::new(),
             has_created: false,
             plane: Weak::new(),
+            assigned: Arc::default(),
             policies: BTreeMap::new(),
             draining: JoinSet::new(),
             inspections: JoinSet::new(),
@@ -506,8 +509,19 @@ impl<'a> Containers<'a> {
             .map(Arc::downgrade)
             .unwrap_or_default();
         let is_new = !std::mem::replace(&mut self.plane, plane).ptr_eq(&self.plane);
+        let view = self.view();
+        let before = std::mem::replace(&mut self.assigned, Arc::clone(&view));
+        let is_all_due = is_new || before.networks != view.networks;
+        if !is_all_due && before.services == view.services {
+            return;
+        }
+        let is_due = |container: &&Container| {
+            let [was, is] =
+                [&before, &view].map(|view| view.services.get(&service(&container.labels, view)?));
+            is_all_due || was != is
+        };
         let mut failed = Vec::new();
-        for container in self.known.values() {
+        for container in self.known.values().filter(is_due) {
             if is_new {
                 self.report(container);
             }
@@ -528,11 +542,7 @@ impl<'a> Containers<'a> {
     /// Makes a container's endpoints tasks of its service, on that service's networks, and gives them their rules.
     async fn assign(&self, container: &Container) -> Vec<Problem> {
         let mut problems = Vec::new();
-        let access = self.driver.agent.access();
-        let view = access.map_or_else(
-            |_static| Arc::default(),
-            |access| access.view.borrow().clone(),
-        );
+        let view = self.view();
         let service = service(&container.labels, &view);
         let known = service.and_then(|id| view.services.get(&id));
         for endpoint in self.attachments(container) {
@@ -564,6 +574,15 @@ impl<'a> Containers<'a> {
             }
         }
         problems
+    }
+
+    /// Empty in a static cluster.
+    fn view(&self) -> Arc<ClusterView> {
+        let access = self.driver.agent.access();
+        access.map_or_else(
+            |_static| Arc::default(),
+            |access| access.view.borrow().clone(),
+        )
     }
 
     /// Tells the other nodes whether the task takes connections.

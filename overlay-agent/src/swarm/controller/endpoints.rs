@@ -68,9 +68,13 @@ impl Endpoints {
         self.touched.insert(id.to_owned());
     }
 
-    /// Notes that leases or services may have changed.
     pub(super) fn touch_all(&mut self) {
-        self.touched.extend(self.all.keys().cloned());
+        self.touch_where(|_| true);
+    }
+
+    pub(super) fn touch_where(&mut self, is_touched: impl Fn(&Attachment) -> bool) {
+        let touched = self.all.iter().filter(|(_, it)| is_touched(it));
+        self.touched.extend(touched.map(|(id, _)| id.clone()));
     }
 
     pub(super) fn has(&self, id: &str) -> bool {

@@ -267,19 +267,30 @@ impl<L: Leases> Controller<L> {
         match event {
             SwarmEvent::View(view) => {
                 let before = self.cluster.view();
-                self.tasks.assume_running(self.endpoints.iter(), before);
+                let services = changed_services(before, &view);
+                let changed: BTreeSet<ServiceId> = services.iter().map(|(id, _)| *id).collect();
+                let is_changed =
+                    |it: &Attachment| it.service.is_some_and(|id| changed.contains(&id));
+                let tasks = self.endpoints.iter().filter(|it| is_changed(it));
+                self.tasks.assume_running(tasks, before);
                 let replaced = leases::replaced_networks(before, &view);
                 let is_takeover = before.is_taken_over_by(view.index);
                 let before = Arc::clone(before);
                 let is_new = self.cluster.set_view(view);
-                let services = changed_services(&before, self.cluster.view());
-                self.batch.identities.services.extend(services);
+                if !Arc::ptr_eq(&before, self.cluster.view()) {
+                    self.batch.identities.services.extend(services);
+                }
                 self.tasks
                     .update_availability(self.cluster.this(), self.cluster.view());
                 self.batch.is_new_plan |= is_new;
                 self.batch.is_new_view |= is_new;
-                self.find_removed_networks(&replaced);
-                self.endpoints.touch_all();
+                let view = self.cluster.view();
+                if before.members != view.members || before.networks != view.networks {
+                    self.find_removed_networks(&replaced);
+                    self.endpoints.touch_all();
+                } else if !changed.is_empty() {
+                    self.endpoints.touch_where(is_changed);
+                }
                 if is_takeover {
                     self.recover_leases_now(&replaced);
                 }
@@ -391,7 +402,7 @@ impl<L: Leases> Controller<L> {
         self.batch.is_new_plan |= self.cluster.set_present(present.clone());
         let batch = mem::take(&mut self.batch);
         if batch.is_new_plan {
-            self.endpoints.touch_all();
+            self.touch_new_leases();
         }
         // Before a task gets its first connection, rules must know it.
         if !batch.identities.is_empty() {
@@ -429,6 +440,16 @@ impl<L: Leases> Controller<L> {
         self.claim(touched.values());
         batch.answers.into_iter().for_each(|answer| answer());
         Ok(())
+    }
+
+    /// Notes the endpoints whose claims name another lease than this node has for them now.
+    fn touch_new_leases(&mut self) {
+        for (place, claim) in &self.announced {
+            let lease = self.cluster.own_lease(*place);
+            if lease.is_some_and(|lease| lease.index != claim.index) {
+                self.endpoints.touch(&claim.endpoint);
+            }
+        }
     }
 
     /// Withdraws claims, and updates tasks and health checks. Returns the endpoints for [`Self::claim`], by identifier.

@@ -33,6 +33,8 @@ const ORIGINAL_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Rebuild {
     /// The state in Docker's store.
     pub(crate) copy: Option<Backup>,
+    /// Gives the newest state the services that Docker has now. The copy lacks them.
+    pub(crate) complete: Box<dyn FnOnce(&mut Backup) + Send>,
     /// Docker's store has granted it to this host.
     pub(crate) generation: u64,
     /// Whether the workers may have a newer state than this host's log.
@@ -186,6 +188,7 @@ impl Lifecycle {
         if generation(backup.about.index) >= request.generation {
             return Ok(Rebuilt::Later(generation(backup.about.index)));
         }
+        (request.complete)(&mut backup);
         // At another address, this host may be a copy of a node that still runs. The others ignore a node they do not know.
         let node = (backup.members())
             .filter(|member| member.docker_node() == Some(&request.docker.id))

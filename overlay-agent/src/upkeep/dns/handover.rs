@@ -8,15 +8,12 @@ use overlay_model::{NamespaceId, chain};
 use tracing::{debug, warn};
 
 use crate::{
-    plumbing::{socket_lists, store},
+    plumbing::{docker_bridges, socket_lists, store},
     shared::Shared,
 };
 
 /// How long a restart may take without a store, seconds. glibc repeats a query after this time.
 const RESTART_TIME_S: u32 = 5;
-
-/// Where dockerd keeps its containers' namespaces, with the default `exec-root`.
-const DOCKERS_NAMESPACES: &str = "/var/run/docker/netns";
 
 /// Whether a container's queries must wait, because Docker's resolver would give wrong answers; `None` if that is not known yet.
 pub(super) fn must_wait(shared: &Shared, namespace: NamespaceId) -> Option<bool> {
@@ -89,7 +86,7 @@ pub(crate) fn release_clients() {
             }
         }
     };
-    for file in fs::read_dir(DOCKERS_NAMESPACES)
+    for file in fs::read_dir(docker_bridges::NAMESPACES)
         .into_iter()
         .flatten()
         .flatten()

@@ -1,6 +1,6 @@
 //! A node's data key, in memory.
 
-use std::{io, path::Path, sync::Arc};
+use std::{io, iter, path::Path, sync::Arc};
 
 use overlay_files::FileError;
 use parking_lot::{Mutex, MutexGuard};
@@ -116,6 +116,56 @@ impl Vault {
         };
         let clear = self.decode(&stored).map_err(io::Error::other);
         self.replace(path, &clear.map_err(FileError::of("read", path))?)
+    }
+
+    /// Appends a record to a journal; see [`writes::append`].
+    pub(crate) fn append(
+        &self,
+        path: &Path,
+        clear: &[u8],
+        is_durable: bool,
+    ) -> Result<(), FileError> {
+        let _alone = overlay_files::lock(&self.writing);
+        let record = self.record(clear).map_err(FileError::of("write", path))?;
+        if path.exists() {
+            writes::append(path, &record, is_durable)
+        } else {
+            writes::replace(path, &record)
+        }
+    }
+
+    /// The cleartext of a journal's records, up to the first that is incomplete or cannot be decrypted.
+    pub(crate) fn records(&self, path: &Path) -> Result<Vec<Zeroizing<Vec<u8>>>, FileError> {
+        let stored = overlay_files::read(path)?.unwrap_or_default();
+        let mut rest = stored.as_slice();
+        let next = || {
+            let (length, after) = rest.split_first_chunk()?;
+            let length = u32::from_be_bytes(*length).try_into().ok()?;
+            let (record, after) = after.split_at_checked(length)?;
+            rest = after;
+            self.decode(record).ok()
+        };
+        Ok(iter::from_fn(next).collect())
+    }
+
+    /// As [`Self::convert`], for a journal.
+    pub(crate) fn convert_records(&self, path: &Path) -> Result<(), FileError> {
+        let _alone = overlay_files::lock(&self.writing);
+        if !path.exists() {
+            return Ok(());
+        }
+        let mut stored = Vec::new();
+        for clear in self.records(path)? {
+            stored.extend(self.record(&clear).map_err(FileError::of("write", path))?);
+        }
+        writes::replace(path, &stored)
+    }
+
+    /// The stored form of a record, after its length.
+    fn record(&self, clear: &[u8]) -> io::Result<Vec<u8>> {
+        let stored = self.encode(clear).map_err(io::Error::other)?;
+        let length = u32::try_from(stored.len()).map_err(io::Error::other)?;
+        Ok([length.to_be_bytes().as_slice(), &stored].concat())
     }
 
     fn replace(&self, path: &Path, clear: &[u8]) -> Result<(), FileError> {

@@ -23,20 +23,22 @@ impl Manager {
         self.consensus.with_state(|state| sealed.open(state))
     }
 
-    /// A sealed backup of everything that was acknowledged; empty if it is not newer than `after`. Only the leader can
-    /// make it.
+    /// A sealed backup of everything that was acknowledged, [except Docker's tasks](State::without_tasks); empty if that has not
+    /// changed after `after`. Only the leader can make it.
     pub(super) async fn seal_backup(&self, after: u64) -> Result<Bytes, ServerError> {
         // Workers ask every few seconds, and there is rarely anything new.
-        if self.is_current() && self.consensus.with_state(State::applied) <= after {
+        if self.is_current() && self.consensus.with_state(State::settled) <= after {
             return Ok(Bytes::new());
         }
         let look = |state: &State| {
-            let is_newer = state.applied() > after;
+            let is_newer = state.settled() > after;
             let about = |swarm, index| About {
                 is_current: true,
                 ..self.about(state, swarm, index)
             };
-            is_newer.then(|| Backup::new(state, about)).flatten()
+            is_newer
+                .then(|| Backup::new(&state.without_tasks(), about))
+                .flatten()
         };
         let looked = self.consensus.read(look).await;
         let Some(backup) = looked.map_err(|error| undecided(&error))? else {

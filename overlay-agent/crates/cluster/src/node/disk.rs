@@ -4,14 +4,15 @@
 //! |---|---|
 //! | `node.json` | its identity and addresses |
 //! | `view.json` | the last view from the managers, with the gossip keys |
+//! | `view-changes.log` | later changes of its leases and services; none after a clean stop |
 //! | `certificates/node.pem` | its certificate and key |
 //! | `managers.redb` | on a manager, the log |
-//! | `lock.json` | on a manager with [autolock](crate::lock), the key of the three files above |
+//! | `lock.json` | on a manager with [autolock](crate::lock), the key of the four files above |
 //! | `joining.json` | a join that is not complete |
 //! | `encryption.json` | the state of encryption with other nodes, without keys |
 //!
 //! Every file is either complete or missing, whenever the agent is killed or the power fails, and only root can read
-//! it.
+//! it. Only `view-changes.log` may lose its end, which leaves an earlier view.
 
 use std::{
     fs,
@@ -36,7 +37,7 @@ use crate::{
     lock::{Key, Vault},
     pki::Files,
     server::Host,
-    state::Autolock,
+    state::{Autolock, ViewDelta},
     underlay::{Tcp, TranslatedTcp, Underlay},
     writes,
 };
@@ -44,6 +45,7 @@ use crate::{
 const DIRECTORY: &str = "swarm";
 const NODE: &str = "node.json";
 const VIEW: &str = "view.json";
+const VIEW_CHANGES: &str = "view-changes.log";
 const LOCK: &str = "lock.json";
 pub(super) const JOINING: &str = "joining.json";
 const CERTIFICATES: &str = "certificates";
@@ -206,7 +208,7 @@ impl Disk {
 
     /// The last view from the managers. An unreadable copy is ignored, because the managers have the view.
     pub fn view(&self) -> Option<ClusterView> {
-        self.load(VIEW).unwrap_or_else(|error| {
+        self.load_view().unwrap_or_else(|error| {
             warn!(
                 error = chain(&error),
                 "could not load the saved swarm state; requesting it from the managers"
@@ -215,9 +217,45 @@ impl Disk {
         })
     }
 
-    pub fn save_view(&self, view: &ClusterView) -> Result<(), DiskError> {
+    fn load_view(&self) -> Result<Option<ClusterView>, DiskError> {
+        // In this order, a reader beside the agent never misses changes that are being merged into the view.
+        let records = self.vault.records(&self.directory.join(VIEW_CHANGES))?;
+        let Some(mut view) = self.load(VIEW)? else {
+            return Ok(None);
+        };
+        let read = |record: &Zeroizing<Vec<u8>>| format::read::<ViewDelta>(record, FORMAT).ok();
+        for delta in records.iter().map_while(read) {
+            // The view was replaced after these changes.
+            if delta.apply_to(&mut view).is_err() {
+                break;
+            }
+        }
+        Ok(Some(view))
+    }
+
+    /// Returns its size in bytes.
+    pub fn save_view(&self, view: &ClusterView) -> Result<usize, DiskError> {
         let path = self.directory.join(VIEW);
-        Ok(self.vault.write(&path, &json(&path, &formatted(view))?)?)
+        let text = json(&path, &formatted(view))?;
+        self.vault.write(&path, &text)?;
+        self.remove(VIEW_CHANGES)?;
+        Ok(text.len())
+    }
+
+    /// Adds changes to the saved view, and returns their size in bytes. After a failure, only [`Self::save_view`] saves anything.
+    pub(super) fn save_view_changes(
+        &self,
+        delta: &ViewDelta,
+        is_durable: bool,
+    ) -> Result<usize, DiskError> {
+        let path = self.directory.join(VIEW_CHANGES);
+        let text = json(&path, &formatted(delta))?;
+        self.vault.append(&path, &text, is_durable)?;
+        Ok(text.len())
+    }
+
+    pub(super) fn has_view_changes(&self) -> bool {
+        self.directory.join(VIEW_CHANGES).exists()
     }
 
     /// Whether this host is a node of a swarm, or is becoming one. A lost `node.json` can be rebuilt from the
@@ -332,6 +370,8 @@ impl Disk {
     pub(super) fn finish_lock(&self) -> Result<(), DiskError> {
         self.vault.convert(&self.certificates().path())?;
         self.vault.convert(&self.directory.join(VIEW))?;
+        self.vault
+            .convert_records(&self.directory.join(VIEW_CHANGES))?;
         if !self.vault.encrypts() {
             self.remove(LOCK)?;
         }

@@ -1,6 +1,10 @@
 //! Saves the view, so that a restarted agent can forward packets before a manager responds.
+//!
+//! Changes of leases and services are appended to a journal, until that is as large as the view. Those that only follow Docker's
+//! tasks do not wait for the disk: a power failure ends this node's tasks, and the others change while it is down anyway.
 
 use std::{
+    mem, ptr,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -14,27 +18,60 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::{Disk, RETRY_INTERVAL};
+use super::{Disk, DiskError, RETRY_INTERVAL};
+use crate::state::ViewDelta;
 
-/// Pause after a write, as a multiple of the time that the write took: the whole view is written, and thousands of
+/// Pause after a write, as a multiple of the time that the write took: thousands of
 /// changes in a row would otherwise leave no time for anything else.
 const PAUSE_FACTOR: u32 = 20;
 
 /// Maximum pause, however slow the disk is.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
+/// The journal of a small view may have this many bytes.
+const MIN_JOURNAL: usize = 64 << 10;
+
 /// Writes the managers' view.
 #[derive(Debug)]
 pub(super) struct ViewFile {
     disk: Disk,
     view: watch::Receiver<Arc<ClusterView>>,
-    /// What was written last. `None` once the node has stopped: it may have left, and its files may be gone.
-    written: Mutex<Option<Arc<ClusterView>>>,
+    /// `None` once the node has stopped: it may have left, and its files may be gone.
+    written: Mutex<Option<Written>>,
+}
+
+/// What was written last.
+#[derive(Debug, Default)]
+struct Written {
+    view: Arc<ClusterView>,
+    /// How many bytes may still be appended to the journal. 0 unless its end is known to be intact.
+    room: usize,
+    /// Whether `view.json` alone is known to have the view.
+    is_whole: bool,
+}
+
+impl Written {
+    fn update(&mut self, disk: &Disk, newest: Arc<ClusterView>) -> Result<(), DiskError> {
+        let room = mem::take(&mut self.room);
+        self.is_whole = false;
+        match ViewDelta::between(&self.view, &newest).filter(|_| room > 0) {
+            Some(delta) => {
+                let is_durable = !delta.changes.iter().all(|it| it.is_about_tasks(&self.view));
+                self.room = room.saturating_sub(disk.save_view_changes(&delta, is_durable)?);
+            }
+            None => {
+                self.room = disk.save_view(&newest)?.max(MIN_JOURNAL);
+                self.is_whole = true;
+            }
+        }
+        self.view = newest;
+        Ok(())
+    }
 }
 
 impl ViewFile {
     pub(super) fn new(disk: Disk, view: watch::Receiver<Arc<ClusterView>>) -> Self {
-        let written = Mutex::new(Some(Arc::default()));
+        let written = Mutex::new(Some(Written::default()));
         Self {
             disk,
             view,
@@ -65,50 +102,147 @@ impl ViewFile {
             }
         };
         cancel.run_until_cancelled(saving).await;
-        self.save();
+        // Releases before 0.6.0 do not read the journal.
+        self.save_if(|written, newest| {
+            written.room = 0;
+            newest.index > 0 && (!written.is_whole || *written.view != *newest)
+        });
         *self.written() = None;
     }
 
     /// Notes that the file has the present view.
     pub(super) fn mark_saved(&self) {
-        *self.written() = Some(Arc::clone(&self.view.borrow()));
+        *self.written() = Some(Written {
+            view: Arc::clone(&self.view.borrow()),
+            room: 0,
+            is_whole: !self.disk.has_view_changes(),
+        });
     }
 
     /// Saves the view now. False if that has failed.
     pub(super) fn save(&self) -> bool {
-        self.save_if(|_, _| true)
+        self.save_if(|written, newest| !ptr::eq(&raw const *written.view, newest))
     }
 
     /// Saves the view now, unless the file has its leases and this service.
     pub(super) fn save_for_endpoint(&self, service: Option<ServiceId>) {
         self.save_if(|written, newest| {
-            written.leases != newest.leases
-                || service.is_some_and(|id| !written.services.contains_key(&id))
+            let has =
+                |view: &ClusterView| service.is_some_and(|id| view.services.contains_key(&id));
+            written.view.leases != newest.leases || has(newest) && !has(&written.view)
         });
     }
 
-    /// Saves a view that is newer than the written one, if `is_needed(written, newest)`.
-    fn save_if(&self, is_needed: impl Fn(&ClusterView, &ClusterView) -> bool) -> bool {
+    /// Saves the view if `is_needed(written, newest)`.
+    fn save_if(&self, is_needed: impl FnOnce(&mut Written, &ClusterView) -> bool) -> bool {
         let mut written = self.written();
         let newest = Arc::clone(&self.view.borrow());
-        if !written
-            .as_ref()
-            .is_some_and(|old| !Arc::ptr_eq(old, &newest) && is_needed(old, &newest))
+        if let Some(written) = written.as_mut()
+            && is_needed(written, &newest)
+            && let Err(error) = written.update(&self.disk, newest)
         {
-            return true;
-        }
-        if let Err(error) = self.disk.save_view(&newest) {
             warn!(
                 error = chain(&error),
                 "could not save the swarm state, so a restart would use an older copy; retrying"
             );
             return false;
         }
-        *written = Some(newest);
         true
     }
 
-    fn written(&self) -> MutexGuard<'_, Option<Arc<ClusterView>>> {
+    fn written(&self) -> MutexGuard<'_, Option<Written>> {
         overlay_files::lock(&self.written)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use overlay_model::{Lease, NodeId};
+
+    use super::*;
+    use crate::{lock::Key, state::Autolock};
+
+    /// Each position has another node's lease of the same block, and one more of its own.
+    fn view(index: u16) -> Arc<ClusterView> {
+        let lease = |number: u16, index: u16| Lease {
+            vni: 4096.try_into().unwrap(),
+            block: std::net::IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, number]).into(),
+            node: NodeId::from_random(index.into()),
+            index: index.into(),
+        };
+        let leases = (1..=index).map(|it| lease(it, it)).chain([lease(0, index)]);
+        Arc::new(ClusterView {
+            index: index.into(),
+            leases: leases.collect(),
+            ..ClusterView::default()
+        })
+    }
+
+    fn saved(disk: &Disk, last: u16) -> Written {
+        let mut written = Written::default();
+        for index in 1..=last {
+            written.update(disk, view(index)).unwrap();
+        }
+        written
+    }
+
+    #[test]
+    fn small_changes_are_appended_until_the_journal_is_full() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Disk::new(directory.path());
+        let (mut written, mut whole) = (Written::default(), 0);
+
+        for index in 1..=300 {
+            written.update(&disk, view(index)).unwrap();
+
+            whole += usize::from(written.is_whole);
+            assert_eq!(disk.has_view_changes(), !written.is_whole);
+            assert_eq!(disk.view().unwrap(), *view(index));
+        }
+
+        assert!((2..=4).contains(&whole), "{whole}");
+    }
+
+    #[test]
+    fn a_journal_that_is_cut_anywhere_leaves_an_earlier_view() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Disk::new(directory.path());
+        saved(&disk, 3);
+        let path = disk.directory().join("view-changes.log");
+        let journal = fs::read(&path).unwrap();
+
+        for length in 0..journal.len() {
+            fs::write(&path, [&journal[..length], &[0; 8]].concat()).unwrap();
+
+            assert!([view(1), view(2)].contains(&Arc::new(disk.view().unwrap())));
+        }
+
+        disk.save_view(&view(9)).unwrap();
+        fs::write(&path, journal).unwrap();
+        assert_eq!(disk.view().unwrap(), *view(9));
+    }
+
+    #[test]
+    fn autolock_converts_the_journal() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Disk::new(directory.path());
+        let mut written = saved(&disk, 3);
+        let path = disk.directory().join("view-changes.log");
+
+        for (index, key) in [(4, Some(Key::new([7; 32]))), (5, None)] {
+            let is_clear = key.is_none();
+            disk.set_lock(&Autolock { key, index: 1 }).unwrap();
+            written.update(&disk, view(index)).unwrap();
+            disk.finish_lock().unwrap();
+
+            let journal = fs::read(&path).unwrap();
+            assert_eq!(
+                String::from_utf8_lossy(&journal).contains("fd00::"),
+                is_clear
+            );
+            assert_eq!(disk.view().unwrap(), *view(index));
+        }
     }
 }

@@ -7,6 +7,7 @@ mod answers;
 mod command;
 mod cooldown;
 mod definition;
+mod docker;
 mod entry;
 mod family;
 mod history;
@@ -37,6 +38,7 @@ use serde::{Deserialize, Serialize};
 
 use self::{
     answers::Answers,
+    docker::OfTasks,
     entry::Entry,
     history::{History, Touch},
     networks::Networks,
@@ -81,6 +83,8 @@ pub struct State {
     /// was none.
     #[serde(rename = "preferring", default, skip_serializing_if = "is_zero")]
     last_incompatible: u64,
+    #[serde(skip)]
+    of_tasks: OfTasks,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde wants a reference")]
@@ -119,7 +123,13 @@ impl State {
     /// The reason for the refusal. A refused command changes nothing.
     pub fn apply(&mut self, index: u64, command: Command) -> Result<Reply, ChangeRefusal> {
         let Command::V1(request) = command;
-        self.applied = index;
+        let cluster = self.cluster.as_ref();
+        let settled = if cluster.is_some_and(|it| it.is_about_tasks(&request.change)) {
+            self.settled()
+        } else {
+            index
+        };
+        (self.applied, self.of_tasks) = (index, OfTasks(index.saturating_sub(settled)));
         if let Some(answer) = self.answers.get(request.id) {
             return answer.clone();
         }

@@ -5,11 +5,9 @@
 
 use std::net::IpAddr;
 
-use overlay_model::{ClusterService, NetworkId, NodeId, Role};
+use overlay_model::{NodeId, Role};
 
-use super::{
-    ChangeRefusal, Cluster, Join, State, entry::Entry, family::is_single, history::History,
-};
+use super::{ChangeRefusal, Cluster, Join, State, docker::OfTasks, entry::Entry, history::History};
 
 /// How much longer these addresses are reserved than those of removed nodes: a node that returns within a day after a
 /// restore finds its own.
@@ -25,7 +23,7 @@ impl State {
         let mut entry = Entry::new(index, 0);
         cluster.force_new(&mut entry, node)?;
         cluster.ring.skip();
-        self.applied = index;
+        (self.applied, self.of_tasks) = (index, OfTasks::default());
         self.history.restart(index);
         Ok(())
     }
@@ -42,47 +40,13 @@ impl State {
             answers: super::Answers::default(),
             history,
             last_incompatible: self.last_incompatible,
+            of_tasks: self.of_tasks,
         }
-    }
-
-    /// The state without what changes whenever a task of Docker's swarm starts or ends. Nodes request those addresses
-    /// again, and the labels are read from Docker again.
-    #[must_use]
-    pub fn without_tasks(&self) -> Self {
-        let mut state = self.at_rest();
-        let Some(cluster) = &mut state.cluster else {
-            return state;
-        };
-        for record in cluster.networks.records_mut() {
-            record.leases.forget_cooldown();
-            if record.network.docker_network().is_some() {
-                record.leases.give_back_single_addresses();
-            }
-        }
-        for service in cluster.services.iter_mut().filter(|it| it.is_of_docker()) {
-            service.labels.remove(ClusterService::ENDING);
-            service.labels.remove(ClusterService::IDLE);
-            service.labels.remove(ClusterService::MOVING);
-            service.labels.remove(ClusterService::YIELDED);
-            (service.updated, service.version) = (service.created, 1);
-        }
-        state
     }
 
     /// All that was decided, as JSON, without the position in the log.
     pub(crate) fn decisions(&self) -> Result<Vec<u8>, serde_json::Error> {
         serde_json::to_vec(&self.cluster)
-    }
-
-    /// The single addresses that are leased in networks of Docker's swarm, also to nodes that are gone.
-    pub fn docker_leases(&self) -> impl Iterator<Item = (NetworkId, IpAddr, NodeId)> {
-        let records = self.cluster.iter().flat_map(|it| it.networks.iter());
-        records
-            .filter(|(_, record)| record.network.docker_network().is_some())
-            .flat_map(|(_, record)| {
-                let single = record.leases.iter().filter(|it| is_single(it.block));
-                single.map(|it| (record.network.id, it.block.addr(), it.node))
-            })
     }
 
     /// The state of a backup as the joining host continues it, as the only manager and from position `index` of the log
@@ -117,7 +81,7 @@ impl State {
         let signer = cluster.trust.signer().name.clone();
         cluster.report_certificate(node, signer)?;
         cluster.ring.skip();
-        state.applied = index;
+        (state.applied, state.of_tasks) = (index, OfTasks::default());
         state.history.restart(index);
         Ok(state)
     }

@@ -40,7 +40,7 @@ pub struct ViewDelta {
     pub from: u64,
     /// The index of the view it leads to.
     pub to: u64,
-    /// Every changed part once, in any order.
+    /// In the order in which they apply.
     pub changes: Vec<ViewChange>,
     /// Only if `from` is 0, as they never change. Earlier releases ignore this, but would refuse a new kind of change.
     #[serde(default)]
@@ -80,6 +80,46 @@ impl ViewUpdate {
 }
 
 impl ViewDelta {
+    /// The changes from one view to a later one; `None` if more than leases and services have changed.
+    pub fn between(before: &ClusterView, after: &ClusterView) -> Option<Self> {
+        let ClusterView {
+            index,
+            members,
+            networks,
+            leases,
+            services,
+            data_path_port,
+            keys,
+            roots,
+            pools,
+        } = before;
+        let is_small = (1..after.index).contains(index)
+            && (members, networks, pools) == (&after.members, &after.networks, &after.pools)
+            && (*data_path_port, keys, roots) == (after.data_path_port, &after.keys, &after.roots);
+        if !is_small {
+            return None;
+        }
+        // A block that has moved is removed first.
+        let released = leases.difference(&after.leases);
+        let mut changes =
+            Vec::from_iter(released.map(|it| ViewChange::LeaseGone(it.vni, it.block)));
+        let leased = after.leases.difference(leases);
+        changes.extend(leased.copied().map(ViewChange::Lease));
+        let gone = services
+            .keys()
+            .filter(|id| !after.services.contains_key(id));
+        changes.extend(gone.copied().map(ViewChange::ServiceGone));
+        let changed = after.services.values();
+        let changed = changed.filter(|it| services.get(&it.id) != Some(it));
+        changes.extend(changed.map(|it| ViewChange::Service(ClusterService::clone(it).into())));
+        Some(Self {
+            from: *index,
+            to: after.index,
+            changes,
+            pools: Vec::new(),
+        })
+    }
+
     /// Updates a view. A view that the changes do not fit stays as it is.
     pub fn apply_to(self, view: &mut ClusterView) -> Result<(), ViewGap> {
         if self.from != view.index {

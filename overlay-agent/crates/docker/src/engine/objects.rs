@@ -143,6 +143,8 @@ pub struct EngineTask {
     /// Empty until it is scheduled.
     pub node: String,
     pub is_running: bool,
+    /// Whether Docker has yet to allocate its addresses.
+    pub is_new: bool,
     pub networks: Vec<String>,
     /// Its addresses on all of them.
     pub addresses: Vec<IpAddr>,

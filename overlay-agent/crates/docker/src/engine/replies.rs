@@ -422,6 +422,7 @@ pub(super) fn task(found: TaskReply) -> EngineTask {
         service: found.service,
         node: found.node,
         is_running: found.status.state == "running",
+        is_new: found.status.state == "new",
         networks: networks.map(|one| one.network.id).collect(),
         error: found.status.err,
     }

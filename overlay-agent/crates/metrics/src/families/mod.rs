@@ -4,6 +4,7 @@ mod agent;
 mod cluster;
 mod datapath;
 mod gossip;
+mod limits;
 mod security;
 #[cfg(test)]
 mod tests;
@@ -38,6 +39,7 @@ fn families(snapshot: &Snapshot) -> Vec<Family> {
     if let Some(plane) = plane {
         families.extend(datapath::families(&plane.stats));
         families.extend(traffic::families(plane));
+        families.extend(limits::families(&plane.limits));
         families.extend(gossip::ports(&plane.stats.control));
     }
     if let Some(cluster) = &status.cluster {

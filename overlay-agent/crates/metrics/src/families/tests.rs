@@ -13,7 +13,10 @@ use overlay_api::types::{
 use overlay_model::{Availability, DnsCounts, Encap, NodeId, Role, ServiceId, TaskState, Vni};
 
 use super::{families, page, traffic::LIMIT};
-use crate::{Certificates, Consensus, Plane, Process, ServiceTotals, Snapshot, family::Family};
+use crate::{
+    Certificates, Consensus, Limit, LimitKind, Plane, Process, ServiceTotals, Snapshot,
+    family::Family,
+};
 
 const ALERTS: &str = include_str!("../../../../../docs/alerts.yaml");
 const DASHBOARD: &str = include_str!("../../../../../docs/dashboard.json");
@@ -162,6 +165,12 @@ fn snapshot(traffic: Traffic) -> Snapshot {
             service_volumes,
             endpoints: BTreeMap::from([("blue".to_owned(), 1)]),
             tasks: BTreeMap::from([(("web".to_owned(), TaskState::Running), 2)]),
+            limits: vec![Limit {
+                kind: LimitKind::Ipv6Subnet,
+                network: "blue".to_owned(),
+                used: 1,
+                size: u64::MAX,
+            }],
         }),
         certificates: Some(Certificates {
             keys_rotated: Some(1_763_823_600),

@@ -27,6 +27,7 @@ use super::{
 };
 use crate::{
     clock::unix_time,
+    docker::swarm::services::{DockersServices, is_all_dockers},
     problems::Problem,
     swarm::{Access, Lifecycle, Rebuild, Rebuilt},
 };
@@ -198,8 +199,8 @@ impl<'a> Store<'a> {
             _ if docker.autolock => Autolock::Docker,
             _ => Autolock::User,
         });
-        let applied = manager.consensus().with_state(State::applied);
-        if *compared == (applied, self.version()) && record == self.record && self.seal != Seal::Due
+        let settled = manager.consensus().with_state(State::settled);
+        if *compared == (settled, self.version()) && record == self.record && self.seal != Seal::Due
         {
             return Ok(());
         }
@@ -215,7 +216,7 @@ impl<'a> Store<'a> {
         let backup = manager
             .known_backup()
             .ok_or_else(refusals::no_leader)?
-            .without_tasks();
+            .without_services(is_all_dockers);
         let digest = backup
             .digest()
             .map_err(|error| ApiError::internal(&error))?;
@@ -241,7 +242,7 @@ impl<'a> Store<'a> {
             }
         }
         if self.write(record).await? {
-            *compared = (applied, self.version());
+            *compared = (settled, self.version());
         }
         Ok(())
     }
@@ -270,6 +271,7 @@ impl<'a> Store<'a> {
                 "no manager can open the copy of the state in Docker's store; keeping only its policies"
             );
         }
+        let services = DockersServices::read(self.engine).await?;
         let mut record = if has_state {
             Record {
                 generation,
@@ -297,6 +299,7 @@ impl<'a> Store<'a> {
             let Host { docker, addresses } = host;
             let request = Rebuild {
                 copy,
+                complete: Box::new(move |backup| services.apply_to(backup, unix_time().as_secs())),
                 generation,
                 is_set_back,
                 addresses,

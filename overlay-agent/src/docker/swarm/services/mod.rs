@@ -4,6 +4,7 @@
 mod activity;
 mod moves;
 mod plan;
+mod rebuilding;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +25,7 @@ use overlay_model::{ClusterService, ClusterView, ServiceId, TaskState, chain};
 use tokio::time::Instant;
 use tracing::debug;
 
+pub(super) use self::rebuilding::{DockersServices, is_all_dockers};
 use self::{
     activity::Activity,
     plan::{Plan, Survey},

@@ -28,7 +28,7 @@ use crate::{
 
 /// The label with the options that Docker's labels have set, separated by commas. They return to their defaults when those
 /// labels go; options that were set with `overlay service update` stay.
-const LABELLED: &str = "overlay.docker.options";
+pub(super) const LABELLED: &str = "overlay.docker.options";
 
 /// What Docker has said.
 pub(super) struct Survey {

@@ -521,3 +521,41 @@ fn nodes_may_only_reserve_ports_that_no_service_has_in_dockers_mesh() {
     assert_eq!(reserved(&[ours]), [9000, 9190]);
     assert_eq!(reserved(&[web(1, "9190:80", &[])]), [0; 0]);
 }
+
+#[test]
+fn only_what_docker_cannot_tell_again_keeps_a_service_in_the_copy() {
+    let labels = [
+        ("overlay.drain", "30s"),
+        ("overlay.balance", "client"),
+        ("overlay.allow-from", "proxy:80"),
+        ("overlay.publish", "8081:80"),
+        (STACK, "stack"),
+    ];
+    let copied = |labels| settle(&survey(&[web(1, "8080:80", labels)]), &mut empty()).unwrap();
+    assert!(is_all_dockers(&copied(&labels)));
+    assert!(is_all_dockers(&copied(&[])));
+
+    let by_hand: [fn(&mut ClusterService); 6] = [
+        |it| it.drain_s = 30,
+        |it| it.direct_return = true,
+        |it| drop(it.options.insert("balance".to_owned(), "client".to_owned())),
+        |it| {
+            drop(
+                it.labels
+                    .insert("overlay.allow-from".to_owned(), "proxy".to_owned()),
+            )
+        },
+        |it| {
+            drop(
+                it.labels
+                    .insert(ClusterService::MOVING.to_owned(), String::new()),
+            )
+        },
+        |it| drop(it.labels.remove(ClusterService::OF_DOCKER)),
+    ];
+    for change in by_hand {
+        let mut service = copied(&[]);
+        change(&mut service);
+        assert!(!is_all_dockers(&service), "{service:?}");
+    }
+}

@@ -16,7 +16,7 @@ mod text;
 
 use std::net::SocketAddr;
 
-use overlay_model::{ClusterId, Member, NodeId, Role};
+use overlay_model::{ClusterId, ClusterService, ClusterView, Member, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
@@ -30,7 +30,7 @@ use crate::{
     consensus::{StoreError, latest_state},
     lock::Key,
     node::Disk,
-    state::{NodeRecord, State},
+    state::{Change, ChangeRefusal, NodeRecord, State},
 };
 
 /// The origin of a backup. Later releases may add fields; fields that they omit have a default.
@@ -90,11 +90,23 @@ impl Backup {
         }))
     }
 
-    /// See [`State::without_tasks`].
+    /// See [`State::without_services`].
     #[must_use]
-    pub fn without_tasks(self) -> Self {
-        let state = self.state.without_tasks();
+    pub fn without_services(self, is_left_out: impl Fn(&ClusterService) -> bool) -> Self {
+        let state = self.state.without_services(is_left_out);
         Self { state, ..self }
+    }
+
+    pub fn view(&self) -> ClusterView {
+        self.state.view()
+    }
+
+    /// Changes its state, as a manager would. `now` is in seconds since 1970.
+    ///
+    /// # Errors
+    /// The reason for the refusal. Nothing has changed.
+    pub fn amend(&mut self, change: Change, now: u64) -> Result<(), ChangeRefusal> {
+        self.state.amend(change, now)
     }
 
     /// The unlock key, if autolock is on.

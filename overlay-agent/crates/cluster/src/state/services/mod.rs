@@ -119,12 +119,17 @@ impl Cluster {
         id: ServiceId,
     ) -> Result<(), ChangeRefusal> {
         self.services.by_id(id)?;
-        if let Some(service) = self.services.remove(id) {
-            self.release_vips(&service.networks);
+        if let Some(service) = self.forget_service(id) {
             self.start_vip_cooldown(&service.networks, entry.at);
         }
         entry.touch([Touch::Service(id)]);
         Ok(())
+    }
+
+    pub(super) fn forget_service(&mut self, id: ServiceId) -> Option<ClusterService> {
+        let service = self.services.remove(id)?;
+        self.release_vips(&service.networks);
+        Some(service)
     }
 
     /// The networks of a service that requests these.

@@ -2,6 +2,7 @@
 
 mod authority;
 mod cooldown;
+mod docker;
 mod histories;
 mod leases;
 mod networks;
