@@ -77,7 +77,7 @@ pub(crate) use sysctl::make_writable as make_sysctls_writable;
 pub(crate) use tc::KernelTraffic;
 use tunnel::Tunnel;
 pub(crate) use tunnel::{NAME as TUNNEL_NAME, TunnelError, holder_of};
-pub(crate) use underlay::{KernelUnderlay, host_policies};
+pub(crate) use underlay::{KernelUnderlay, bridge_port_indices, host_policies};
 
 /// Name prefix of host ends; twelve digits of the endpoint ID follow.
 const HOST_PREFIX: &str = "ov";

@@ -10,7 +10,17 @@ const LISTS: &str = "/proc/thread-self/net";
 
 /// A list of the calling thread's namespace, such as `tcp6`; empty if there is none.
 pub(crate) fn read(name: &str) -> String {
-    fs::read_to_string(format!("{LISTS}/{name}")).unwrap_or_default()
+    let file = |name| fs::read_to_string(format!("{LISTS}/{name}")).unwrap_or_default();
+    // To list even no socket, the kernel walks the hash table of all namespaces, for up to 10 ms. Few containers use IPv6.
+    let is_empty = |counts: String| {
+        counts
+            .lines()
+            .any(|line| line == format!("{}: inuse 0", name.to_uppercase()))
+    };
+    if matches!(name, "tcp6" | "udp6") && is_empty(file("sockstat6")) {
+        return String::new();
+    }
+    file(name)
 }
 
 #[derive(Clone, Copy, Debug)]

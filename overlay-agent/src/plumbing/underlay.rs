@@ -122,8 +122,7 @@ impl Underlay for KernelUnderlay {
 
     fn own_addresses(&mut self) -> Result<BTreeMap<IpAddr, u32>, OperationError> {
         let listed = self.socket.all_addresses().map_err(failed_to_list)?;
-        let ports = bridge_ports().into_iter();
-        let ports = ports.filter_map(|name| if_nametoindex(name.as_str()).ok());
+        let ports = bridge_port_indices();
         let mut devices: BTreeMap<u32, bool> = ports.map(|ifindex| (ifindex, true)).collect();
         let mut own = BTreeMap::new();
         for entry in listed {
@@ -215,6 +214,11 @@ pub(super) fn host_links(socket: &mut Socket) -> Result<Vec<Link>, netlink::Erro
 fn bridge_ports() -> BTreeSet<String> {
     let ports = docker_ranges::ports(docker_gateway::NAME);
     ports.filter(|name| name.starts_with("veth")).collect()
+}
+
+pub(crate) fn bridge_port_indices() -> impl Iterator<Item = u32> {
+    let ports = bridge_ports().into_iter();
+    ports.filter_map(|name| if_nametoindex(name.as_str()).ok())
 }
 
 fn device(link: &Link) -> UnderlayDevice {

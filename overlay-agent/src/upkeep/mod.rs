@@ -17,6 +17,7 @@
 mod audit;
 mod captures;
 mod conntrack;
+mod container_links;
 pub(crate) mod data_directory;
 mod direct_routing;
 pub(crate) mod dns;

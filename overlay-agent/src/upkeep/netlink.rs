@@ -17,9 +17,10 @@ use tokio::{
 };
 use tracing::{debug, warn};
 
+use super::container_links::ContainerLinks;
 use crate::{
     owner::{Command, Suspects},
-    plumbing::is_our_name,
+    plumbing::{bridge_port_indices, is_our_name},
     shared::Shared,
 };
 
@@ -37,6 +38,7 @@ pub(super) async fn watch(
     let mut refresh_at: Option<Instant> = None;
     let mut quiet_until = Instant::now();
     let (mut suspects, mut check_at) = (Suspects::default(), None);
+    let mut containers = ContainerLinks(bridge_port_indices().collect());
     loop {
         let change = tokio::select! {
             () = until(check_at) => {
@@ -74,7 +76,7 @@ pub(super) async fn watch(
             check_at.get_or_insert_with(|| Instant::now() + DEBOUNCE);
         }
         let reaction = read(change, &shared);
-        if reaction.may_concern_the_underlay {
+        if !containers.take(change, name_of) && reaction.may_concern_the_underlay {
             refresh_at.get_or_insert_with(|| Instant::now() + DEBOUNCE);
         }
         if let Some(command) = reaction.command
@@ -124,12 +126,12 @@ fn warn_unwatched(error: &(dyn std::error::Error + 'static)) {
 /// Returns whether the change adds a suspect.
 fn note_suspect(change: Change, suspects: &mut Suspects) -> bool {
     match change {
-        Change::LinkChanged { ifindex } => suspects.changed.insert(ifindex),
+        Change::LinkChanged { ifindex, .. } => suspects.changed.insert(ifindex),
         Change::LinkGone { ifindex } | Change::Cleared { ifindex } => {
             suspects.cleared.insert(ifindex)
         }
-        Change::AddressChanged
-        | Change::RouteChanged
+        Change::AddressChanged { .. }
+        | Change::RouteChanged { .. }
         | Change::RuleChanged
         | Change::NeighbourChanged { .. }
         | Change::Overrun => false,
@@ -154,12 +156,12 @@ fn read(change: Change, shared: &Shared) -> Reaction {
             command: None,
             may_concern_the_underlay: underlay_devices(shared).contains(&ifindex),
         },
-        Change::LinkChanged { ifindex } => Reaction {
+        Change::LinkChanged { ifindex, .. } => Reaction {
             command: None,
             may_concern_the_underlay: !is_ours(ifindex),
         },
-        Change::AddressChanged
-        | Change::RouteChanged
+        Change::AddressChanged { .. }
+        | Change::RouteChanged { .. }
         | Change::RuleChanged
         | Change::Cleared { .. } => Reaction {
             command: None,
@@ -178,7 +180,11 @@ fn read(change: Change, shared: &Shared) -> Reaction {
 
 /// Whether an agent created this interface, or it no longer exists. There may be thousands of them.
 fn is_ours(ifindex: u32) -> bool {
-    if_indextoname(ifindex).map_or(true, |name| name.to_str().is_ok_and(is_our_name))
+    name_of(ifindex).is_none_or(|name| is_our_name(&name))
+}
+
+fn name_of(ifindex: u32) -> Option<String> {
+    Some(if_indextoname(ifindex).ok()?.to_string_lossy().into_owned())
 }
 
 fn underlay_devices(shared: &Shared) -> BTreeSet<u32> {

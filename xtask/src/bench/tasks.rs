@@ -207,9 +207,6 @@ impl DenseHost {
         add("start_new_tasks", "s", begun.elapsed().as_secs_f64());
         add("new_tasks", "", new.into());
         add("start_each_of_the_last", "s", last);
-        if driver == OURS {
-            add("agent_cpu_for_each_of_the_last", "ms", 1000.0 * attach);
-        }
         let failed = "docker service ps --format '{{.Error}}' $(docker service ls --quiet)";
         let failed = self.hosts.sh(0, failed)?;
         let failed = failed.lines().filter(|error| !error.is_empty());
@@ -221,6 +218,10 @@ impl DenseHost {
         let processes: Vec<Process> = processes.collect::<Result<_>>()?;
         interrupt::pause(IDLE / 3)?;
         let shares = Process::idle_shares(&processes, IDLE)?;
+        if let Some(idle) = shares.get(1) {
+            let beyond_idle = attach - last * idle / 100.0;
+            add("agent_cpu_for_each_of_the_last", "ms", 1000.0 * beyond_idle);
+        }
         for ((unit, process), share) in units.iter().zip(&processes).zip(shares) {
             add(&format!("{unit}_idle_cpu"), "%", share);
             add(&format!("{unit}_rss"), "MB", process.resident_megabytes()?);

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use nix::net::if_::if_nametoindex;
 use overlay_api::{ApiError, ErrorKind};
 use overlay_model::SHORT_ID;
 use tokio::{
@@ -19,6 +20,7 @@ use super::interfaces;
 use crate::{
     docker::driver::DockerDriver,
     owner::Amendment,
+    plumbing::is_our_name,
     problems::{Kind, Problem},
 };
 
@@ -27,6 +29,9 @@ const INTERVALS: (Duration, Duration) = (Duration::from_millis(3), Duration::fro
 
 /// How long Docker is expected to take, and when it is a problem that it has not.
 const TIMES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_mins(1));
+
+/// How long it is expected to take if the namespace is there already. The container runs then, or Docker calls the driver again.
+const TIME_WITH_NAMESPACE: Duration = Duration::from_millis(200);
 
 /// How long a start waits for the DNS server's sockets in the container.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -79,16 +84,23 @@ pub(in crate::docker) async fn finish_before_start(driver: &DockerDriver, id: &s
 /// Ends with success, or with the endpoint.
 async fn configure_one(driver: Arc<DockerDriver>, one: Move) {
     let (began, problems, id) = (Instant::now(), &driver.agent.problems, &one.endpoint);
-    let (expected, longest) = TIMES;
+    let (mut expected, longest) = TIMES;
+    if one.namespace.exists() {
+        expected = TIME_WITH_NAMESPACE;
+    }
     while !interfaces::is_missing(&driver, id) {
-        let moved = if one.namespace.exists() {
-            driver
-                .amend(id.clone(), Amendment::Moved(one.namespace.clone()))
-                .await
-        } else {
+        let moved = if !one.namespace.exists() {
             Err(ApiError::not_found(
                 "its container has no network namespace",
             ))
+        } else if is_on_host(&driver, id) {
+            Err(ApiError::not_found(
+                "Docker has not moved it into its container",
+            ))
+        } else {
+            driver
+                .amend(id.clone(), Amendment::Moved(one.namespace.clone()))
+                .await
         };
         let Err(error) = moved else { break };
         // The file is there before the namespace is, and that before the interface.
@@ -117,4 +129,15 @@ async fn configure_one(driver: Arc<DockerDriver>, one: Move) {
         .await;
     }
     problems.resolve(Kind::Container, id);
+}
+
+/// This is far cheaper than a look into the container, and a busy Docker takes hundreds of looks.
+fn is_on_host(driver: &DockerDriver, id: &str) -> bool {
+    let plane = driver.agent.plane().ok();
+    let endpoint = plane.and_then(|plane| plane.shared.directory().get(id).cloned());
+    endpoint.is_some_and(|it| {
+        is_our_name(&it.interface)
+            && it.is_unmoved()
+            && if_nametoindex(it.interface.as_str()).is_ok()
+    })
 }

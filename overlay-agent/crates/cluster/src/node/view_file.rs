@@ -4,7 +4,7 @@
 //! tasks do not wait for the disk: a power failure ends this node's tasks, and the others change while it is down anyway.
 
 use std::{
-    mem, ptr,
+    ptr,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -31,6 +31,9 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// The journal of a small view may have this many bytes.
 const MIN_JOURNAL: usize = 64 << 10;
 
+/// Tasks may fill the journal to this multiple of its limit. One that keeps failing must not wear out every node's disk.
+const TASKS_FACTOR: usize = 8;
+
 /// Writes the managers' view.
 #[derive(Debug)]
 pub(super) struct ViewFile {
@@ -44,28 +47,45 @@ pub(super) struct ViewFile {
 #[derive(Debug, Default)]
 struct Written {
     view: Arc<ClusterView>,
-    /// How many bytes may still be appended to the journal. 0 unless its end is known to be intact.
-    room: usize,
+    /// `None` unless its end is known to be intact.
+    journal: Option<Journal>,
     /// Whether `view.json` alone is known to have the view.
     is_whole: bool,
 }
 
 impl Written {
     fn update(&mut self, disk: &Disk, newest: Arc<ClusterView>) -> Result<(), DiskError> {
-        let room = mem::take(&mut self.room);
+        let (journal, before) = (self.journal.take(), &self.view);
         self.is_whole = false;
-        match ViewDelta::between(&self.view, &newest).filter(|_| room > 0) {
-            Some(delta) => {
-                let is_durable = !delta.changes.iter().all(|it| it.is_about_tasks(&self.view));
-                self.room = room.saturating_sub(disk.save_view_changes(&delta, is_durable)?);
+        let delta = ViewDelta::between(before, &newest).map(|delta| {
+            let is_durable = !delta.changes.iter().all(|it| it.is_about_tasks(before));
+            (delta, is_durable)
+        });
+        match journal.zip(delta) {
+            Some((mut journal, (delta, is_durable))) if journal.has_room(is_durable) => {
+                journal.size += disk.save_view_changes(&delta, is_durable)?;
+                self.journal = Some(journal);
             }
-            None => {
-                self.room = disk.save_view(&newest)?.max(MIN_JOURNAL);
-                self.is_whole = true;
+            Some(_) | None => {
+                let limit = disk.save_view(&newest)?.max(MIN_JOURNAL);
+                (self.journal, self.is_whole) = (Some(Journal { size: 0, limit }), true);
             }
         }
         self.view = newest;
         Ok(())
+    }
+}
+
+/// In bytes.
+#[derive(Clone, Copy, Debug)]
+struct Journal {
+    size: usize,
+    limit: usize,
+}
+
+impl Journal {
+    fn has_room(self, is_durable: bool) -> bool {
+        self.size < self.limit * if is_durable { 1 } else { TASKS_FACTOR }
     }
 }
 
@@ -104,7 +124,7 @@ impl ViewFile {
         cancel.run_until_cancelled(saving).await;
         // Releases before 0.6.0 do not read the journal.
         self.save_if(|written, newest| {
-            written.room = 0;
+            written.journal = None;
             newest.index > 0 && (!written.is_whole || *written.view != *newest)
         });
         *self.written() = None;
@@ -114,7 +134,7 @@ impl ViewFile {
     pub(super) fn mark_saved(&self) {
         *self.written() = Some(Written {
             view: Arc::clone(&self.view.borrow()),
-            room: 0,
+            journal: None,
             is_whole: !self.disk.has_view_changes(),
         });
     }

@@ -58,5 +58,5 @@ pub use self::{
     traffic_control::{BpfFilter, Direction, Discipline},
     veth::VethPair,
     vxlan::{VxlanDevice, VxlanSettings},
-    watch::{Change, Watcher},
+    watch::{Change, LinkState, Watcher},
 };

@@ -4,7 +4,10 @@ use std::{collections::VecDeque, io};
 
 use netlink_packet_core::{DecodeError, parse_u32};
 use netlink_packet_route::{
-    AddressFamily, address::AddressHeader, link::LinkHeader, neighbour::NeighbourHeader,
+    AddressFamily,
+    address::AddressHeader,
+    link::{LinkFlags, LinkHeader},
+    neighbour::NeighbourHeader,
 };
 use netlink_sys::{AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket, protocols::NETLINK_ROUTE};
 use nix::{
@@ -21,6 +24,9 @@ use super::{
 
 /// Holds the notifications of some thousand interfaces that are created or deleted at once.
 const RECEIVE_BUFFER: usize = 8 << 20;
+
+/// Length of `struct ifinfomsg`.
+const LINK_HEADER: usize = 16;
 
 /// Length of `struct rtmsg`.
 const ROUTE_HEADER: usize = 12;
@@ -45,11 +51,11 @@ pub enum Change {
         ifindex: u32,
     },
     /// An interface is new or different.
-    LinkChanged { ifindex: u32 },
+    LinkChanged { ifindex: u32, state: LinkState },
     /// An address was added.
-    AddressChanged,
+    AddressChanged { ifindex: u32 },
     /// A route was added or changed, or one without a single interface was removed.
-    RouteChanged,
+    RouteChanged { ifindex: Option<u32> },
     /// A routing rule was added or removed.
     RuleChanged,
     /// An address or a route of an interface was removed.
@@ -58,6 +64,16 @@ pub enum Change {
     NeighbourChanged { ifindex: u32 },
     /// Notifications were lost; everything must be read again.
     Overrun,
+}
+
+/// What a notification says about an interface. It may be outdated already.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct LinkState {
+    /// Whether it was just created, or moved into this namespace.
+    pub is_new: bool,
+    pub is_up: bool,
+    /// The index of its bridge, bond or VRF.
+    pub master: Option<u32>,
 }
 
 /// Reports changes of links, addresses, routes, routing rules and neighbours in one namespace.
@@ -140,38 +156,41 @@ fn queue_changes(datagram: &[u8], pending: &mut VecDeque<Change>) {
 }
 
 fn decode(message: &Message<'_>) -> Result<Option<Change>, DecodeError> {
+    let index = |header, wanted| {
+        let mut all = attributes(message.payload, header).flatten();
+        let found = all.find(|(kind, _)| *kind == wanted);
+        found.map(|(_, value)| parse_u32(value)).transpose()
+    };
     Ok(Some(match message.header.message_type {
-        libc::RTM_NEWLINK => Change::LinkChanged {
-            ifindex: LinkHeader::parse(message.payload)?.index,
-        },
-        libc::RTM_DELLINK => {
-            let LinkHeader {
-                interface_family,
-                index: ifindex,
-                ..
-            } = LinkHeader::parse(message.payload)?;
+        kind @ (libc::RTM_NEWLINK | libc::RTM_DELLINK) => {
+            let header = LinkHeader::parse(message.payload)?;
+            let ifindex = header.index;
             // With a family the interface was not deleted, but removed from a bridge.
-            if interface_family == AddressFamily::Unspec {
+            if kind == libc::RTM_DELLINK && header.interface_family == AddressFamily::Unspec {
                 Change::LinkGone { ifindex }
             } else {
-                Change::LinkChanged { ifindex }
+                let state = LinkState {
+                    is_new: header.change_mask.bits() == u32::MAX,
+                    is_up: header.flags.contains(LinkFlags::Up),
+                    master: index(LINK_HEADER, libc::IFLA_MASTER)?,
+                };
+                Change::LinkChanged { ifindex, state }
             }
         }
-        libc::RTM_NEWADDR => Change::AddressChanged,
+        libc::RTM_NEWADDR => Change::AddressChanged {
+            ifindex: AddressHeader::parse(message.payload)?.index,
+        },
         libc::RTM_DELADDR => Change::Cleared {
             ifindex: AddressHeader::parse(message.payload)?.index,
         },
-        libc::RTM_NEWROUTE => Change::RouteChanged,
+        libc::RTM_NEWROUTE => Change::RouteChanged {
+            ifindex: index(ROUTE_HEADER, libc::RTA_OIF)?,
+        },
         libc::RTM_NEWRULE | libc::RTM_DELRULE => Change::RuleChanged,
-        libc::RTM_DELROUTE => {
-            let mut all = attributes(message.payload, ROUTE_HEADER).flatten();
-            match all.find(|(kind, _)| *kind == libc::RTA_OIF) {
-                Some((_, value)) => Change::Cleared {
-                    ifindex: parse_u32(value)?,
-                },
-                None => Change::RouteChanged,
-            }
-        }
+        libc::RTM_DELROUTE => match index(ROUTE_HEADER, libc::RTA_OIF)? {
+            Some(ifindex) => Change::Cleared { ifindex },
+            None => Change::RouteChanged { ifindex: None },
+        },
         libc::RTM_NEWNEIGH | libc::RTM_DELNEIGH => Change::NeighbourChanged {
             ifindex: NeighbourHeader::parse(message.payload)?.ifindex,
         },
@@ -241,15 +260,25 @@ mod tests {
         let mut watcher = Watcher::open_in(&left.namespace).unwrap();
 
         left.socket.set_mtu(ifindex, 1300).unwrap();
-        wait_for(&mut watcher, Change::LinkChanged { ifindex }).await;
+        let state = LinkState {
+            is_up: true,
+            ..LinkState::default()
+        };
+        wait_for(&mut watcher, Change::LinkChanged { ifindex, state }).await;
         left.socket
             .add_address(ifindex, "10.9.0.1".parse().unwrap(), 24)
             .unwrap();
-        wait_for(&mut watcher, Change::AddressChanged).await;
+        wait_for(&mut watcher, Change::AddressChanged { ifindex }).await;
         left.socket
             .add_route(&Route::on_link("10.10.0.0".parse().unwrap(), 16, ifindex))
             .unwrap();
-        wait_for(&mut watcher, Change::RouteChanged).await;
+        wait_for(
+            &mut watcher,
+            Change::RouteChanged {
+                ifindex: Some(ifindex),
+            },
+        )
+        .await;
         let mac = MacAddress([2, 0, 0, 0, 0, 1]);
         let peer = "10.9.0.2".parse().unwrap();
         left.socket
@@ -281,7 +310,14 @@ mod tests {
         ip("link set right nomaster");
 
         let seen = changes(&mut watcher).await;
-        assert!(seen.contains(&Change::LinkChanged { ifindex }), "{seen:?}");
+        let state = LinkState {
+            is_up: true,
+            ..LinkState::default()
+        };
+        assert!(
+            seen.contains(&Change::LinkChanged { ifindex, state }),
+            "{seen:?}"
+        );
         assert!(!seen.contains(&Change::LinkGone { ifindex }), "{seen:?}");
         assert!(right.socket.link_by_index(ifindex).is_ok());
         drop(left);

@@ -85,10 +85,10 @@ type Targets = [Vec<PortKey>; 2];
 fn add_tasks(forwarded: &mut Forwarded, tables: &Tables, of_services: &BTreeMap<u32, Targets>) {
     let mut of_tasks: BTreeMap<IpAddr, Targets> = BTreeMap::new();
     for (id, task) in tables.backends.iter() {
-        let Some(address) = transit(tables, task) else {
+        let Some([mesh, host]) = of_services.get(&task.service) else {
             continue;
         };
-        let Some([mesh, host]) = of_services.get(&task.service) else {
+        let Some(address) = transit(tables, task) else {
             continue;
         };
         if !host.is_empty() {

@@ -33,7 +33,7 @@ pub use local::{
     transit_rows,
 };
 pub use remote::{
-    Facts, OVERHEAD_V4, OVERHEAD_V6, gateway_mtu, guard_hooks, overhead, remote_tables,
+    Facts, OVERHEAD_V4, OVERHEAD_V6, blocks, gateway_mtu, guard_hooks, overhead, remote_tables,
     route_entry, underlay_hooks, underlay_tables, within_esp, xdp_hooks,
 };
 pub use services::OwnTask;

@@ -186,7 +186,7 @@ pub fn route_entry(numbers: &BTreeMap<IpAddr, PeerId>, exact: &Exact) -> Option<
 
 /// Address blocks of the other nodes. This node's own blocks have no route: packets for their unused addresses, and
 /// for those of a subnet that are in no block, go nowhere.
-fn blocks(facts: Facts<'_>) -> BTreeMap<(Vni, IpNet), RouteEntry> {
+pub fn blocks(facts: Facts<'_>) -> BTreeMap<(Vni, IpNet), RouteEntry> {
     let of_node = |(peer, node): (PeerId, &Node)| {
         let blocks = node.blocks.iter();
         let keys = blocks.flat_map(|(vni, blocks)| blocks.iter().map(|block| (*vni, *block)));

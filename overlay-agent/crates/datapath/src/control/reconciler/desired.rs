@@ -6,10 +6,13 @@ use std::{
     sync::Arc,
 };
 
-use overlay_model::{Attachment, Desired, Exact, Place};
+use overlay_model::{Attachment, Desired, Exact, Node, Place};
 
 use super::{Change, Datapath, OperationError, Plumbing, Reconciler, Underlay, planner, policies};
-use crate::control::{Key, Row, order::rank};
+use crate::control::{
+    Key, Row, Tables,
+    order::{changes, rank},
+};
 
 impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// Replaces the desired state and writes the differences; returns how many. The underlay is read again
@@ -22,6 +25,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     ) -> Result<usize, OperationError> {
         let has_same_nodes =
             self.desired.this == desired.this && addresses(&self.desired) == addresses(&desired);
+        let has_only_new_blocks =
+            self.exact == exact && differ_only_in_blocks(&self.desired, &desired);
         let changed = policies::changed_networks(&self.desired, &desired);
         self.desired = desired;
         self.exact = exact;
@@ -33,6 +38,9 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         let Some(actual) = self.applied.take() else {
             return self.sync(attachments);
         };
+        if has_only_new_blocks {
+            return self.apply_blocks(&actual);
+        }
         if !has_same_nodes {
             // The numbers come first, since the underlay's routes are looked up for them.
             self.number(&actual);
@@ -43,6 +51,19 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         let desired = desired.with_published(self.balancer.ports());
         let written = self.apply(&actual, desired)?;
         Ok(written + self.attach_to_underlay()?)
+    }
+
+    /// Every task of Docker Swarm changes a block, so this looks at no other table.
+    fn apply_blocks(&mut self, actual: &Tables) -> Result<usize, OperationError> {
+        let mut desired = actual.clone();
+        desired.blocks = planner::blocks(self.facts()).into();
+        let mut count = 0;
+        for change in changes(actual, &desired) {
+            self.write(&change)?;
+            count += 1;
+        }
+        self.applied = Some(desired);
+        Ok(count)
     }
 
     /// Applies changes of single addresses that moved, came or went, without checking any other; returns how many
@@ -83,4 +104,22 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
 fn addresses(desired: &Desired) -> BTreeSet<IpAddr> {
     desired.nodes.iter().map(|node| node.address).collect()
+}
+
+/// Whether some node has other blocks, but in the same networks, and nothing else differs.
+fn differ_only_in_blocks(one: &Desired, other: &Desired) -> bool {
+    let is_alike = |(one, other): (&Node, &Node)| {
+        (&one.name, one.address) == (&other.name, other.address)
+            && one.blocks.keys().eq(other.blocks.keys())
+    };
+    let Desired {
+        this,
+        nodes,
+        networks,
+        ingress,
+    } = one;
+    (*this, networks, *ingress) == (other.this, &other.networks, other.ingress)
+        && *nodes != other.nodes
+        && nodes.len() == other.nodes.len()
+        && nodes.iter().zip(&other.nodes).all(is_alike)
 }

@@ -5,7 +5,9 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-use overlay_model::{Attachment, DirectPath, Forwarded, NodeEntry, RingSpan, TransitPools, chain};
+use overlay_model::{
+    Attachment, DirectPath, Forwarded, NodeEntry, PortKey, RingSpan, TransitPools, chain,
+};
 
 use super::{
     Change, Datapath, Gateway, Hook, OperationError, Plumbing, Program, Reconciler, Underlay,
@@ -166,17 +168,26 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     /// Takes effect with [`Self::follow_ports`].
     pub fn set_ports_closed(&mut self, are_closed: bool) {
+        self.is_forwarded_stale = true;
         self.are_ports_closed = are_closed;
     }
 
     /// Has the host forward the ports that are published now.
     pub fn follow_ports(&mut self) -> Result<(), OperationError> {
         if let (Some(tables), Some(_)) = (&self.applied, self.gateway) {
+            // This runs after every command, and planning takes time for each task behind a port.
+            if !self.is_forwarded_stale
+                && self.forwarded.taken == self.unpublished_ports(tables)
+                && self.forwarded.yielded == self.yielded_ports()
+            {
+                return Ok(());
+            }
             let wanted = self.to_forward(tables);
             if wanted != self.forwarded {
                 self.plumbing.forward(&wanted)?;
                 self.forwarded = wanted;
             }
+            self.is_forwarded_stale = false;
         }
         Ok(())
     }
@@ -187,20 +198,28 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         } else {
             planner::forwarded(tables)
         };
-        let mut taken = self.taken_ports();
-        taken.retain(|key| !tables.ports.contains_key(key));
-        let families: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
-        let yielded = self.balancer.yielded();
-        let yielded = yielded.flat_map(|port| planner::port_keys(port, families.into_iter()));
         Forwarded {
-            yielded: yielded.collect(),
-            taken,
+            yielded: self.yielded_ports(),
+            taken: self.unpublished_ports(tables),
             has_ipv6: self.forwarded.has_ipv6
                 || tables.networks.values().any(|it| it.gateway_ipv6.is_some())
                 || (tables.ports.iter())
                     .any(|(key, it)| key.address.is_ipv6() && it.everywhere != RingSpan::default()),
             ..open
         }
+    }
+
+    fn unpublished_ports(&self, tables: &Tables) -> BTreeSet<PortKey> {
+        let mut taken = self.taken_ports();
+        taken.retain(|key| !tables.ports.contains_key(key));
+        taken
+    }
+
+    fn yielded_ports(&self) -> BTreeSet<PortKey> {
+        let families: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+        let yielded = self.balancer.yielded();
+        let yielded = yielded.flat_map(|port| planner::port_keys(port, families.into_iter()));
+        yielded.collect()
     }
 
     pub(super) fn write_node(&mut self) -> Result<(), OperationError> {

@@ -95,6 +95,8 @@ pub struct Reconciler<D, U, P> {
     gateway_mtu: Option<u32>,
     /// What the gateway was last set up with.
     forwarded: Forwarded,
+    /// Whether the tables may have changed since that was planned.
+    is_forwarded_stale: bool,
     /// For IPv4 and IPv6.
     direct: [DirectPath; 2],
     /// Whether the host forwards no client of a published port.
@@ -153,6 +155,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             gateway: None,
             gateway_mtu: None,
             forwarded: Forwarded::default(),
+            is_forwarded_stale: true,
             direct: [DirectPath::Open; 2],
             are_ports_closed: false,
             gateway_error: None,
@@ -354,6 +357,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// Writes all differences. `applied` stays unknown unless all of them are written.
     fn apply(&mut self, actual: &Tables, mut desired: Tables) -> Result<usize, OperationError> {
         let mut count = 0;
+        self.is_forwarded_stale = true;
         self.hold_wanted(actual, &mut desired);
         let mtu = planner::gateway_mtu(&desired.networks);
         if self.gateway_mtu != Some(mtu) {
@@ -424,6 +428,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     fn write(&mut self, change: &Change) -> Result<(), OperationError> {
+        self.is_forwarded_stale = true;
         match change {
             Change::Put(row) => self.datapath.put(row),
             Change::Remove(key) => self.datapath.remove(key),
