@@ -139,9 +139,15 @@ impl ViewFile {
         });
     }
 
-    /// Saves the view now. False if that has failed.
+    /// Saves the view now, unless its changes can wait for the next write. False if that has failed.
     pub(super) fn save(&self) -> bool {
-        self.save_if(|written, newest| !ptr::eq(&raw const *written.view, newest))
+        self.save_if(|written, newest| {
+            let before = &*written.view;
+            let can_wait = |delta: ViewDelta| {
+                !delta.changes.is_empty() && delta.changes.iter().all(|it| it.can_wait(before))
+            };
+            !ptr::eq(before, newest) && !ViewDelta::between(before, newest).is_some_and(can_wait)
+        })
     }
 
     /// Saves the view now, unless the file has its leases and this service.

@@ -121,6 +121,23 @@ impl ViewChange {
             false
         }
     }
+
+    /// Whether a node that has missed this change still delivers everything: a task's address is free, or a service has got its
+    /// first task or lost its last.
+    pub(crate) fn can_wait(&self, before: &ClusterView) -> bool {
+        let but_for_idle = |service: &ClusterService| {
+            let mut labels = service.labels.clone();
+            labels.remove(ClusterService::IDLE);
+            labels
+        };
+        let is_harmless = if let Self::Service(service) = self {
+            let former = before.services.get(&service.id);
+            former.is_some_and(|it| but_for_idle(it) == but_for_idle(service))
+        } else {
+            matches!(self, Self::LeaseGone(..))
+        };
+        is_harmless && self.is_about_tasks(before)
+    }
 }
 
 fn only_labels_tasks(edit: &ServiceEdit) -> bool {

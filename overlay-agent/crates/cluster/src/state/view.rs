@@ -101,17 +101,22 @@ impl ViewDelta {
         }
         // A block that has moved is removed first.
         let released = leases.difference(&after.leases);
-        let mut changes =
-            Vec::from_iter(released.map(|it| ViewChange::LeaseGone(it.vni, it.block)));
-        let leased = after.leases.difference(leases);
-        changes.extend(leased.copied().map(ViewChange::Lease));
+        let released = released.map(|it| ViewChange::LeaseGone(it.vni, it.block));
+        let granted = after
+            .leases
+            .difference(leases)
+            .copied()
+            .map(ViewChange::Lease);
         let gone = services
             .keys()
             .filter(|id| !after.services.contains_key(id));
-        changes.extend(gone.copied().map(ViewChange::ServiceGone));
-        let changed = after.services.values();
-        let changed = changed.filter(|it| services.get(&it.id) != Some(it));
-        changes.extend(changed.map(|it| ViewChange::Service(ClusterService::clone(it).into())));
+        let gone = gone.copied().map(ViewChange::ServiceGone);
+        let updated = after
+            .services
+            .values()
+            .filter(|it| services.get(&it.id) != Some(it));
+        let updated = updated.map(|it| ViewChange::Service(ClusterService::clone(it).into()));
+        let changes = released.chain(granted).chain(gone).chain(updated).collect();
         Some(Self {
             from: *index,
             to: after.index,

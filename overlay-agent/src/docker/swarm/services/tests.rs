@@ -524,6 +524,9 @@ fn nodes_may_only_reserve_ports_that_no_service_has_in_dockers_mesh() {
 
 #[test]
 fn only_what_docker_cannot_tell_again_keeps_a_service_in_the_copy() {
+    fn pair(name: &str) -> (String, String) {
+        (name.to_owned(), "client".to_owned())
+    }
     let labels = [
         ("overlay.drain", "30s"),
         ("overlay.balance", "client"),
@@ -538,19 +541,9 @@ fn only_what_docker_cannot_tell_again_keeps_a_service_in_the_copy() {
     let by_hand: [fn(&mut ClusterService); 6] = [
         |it| it.drain_s = 30,
         |it| it.direct_return = true,
-        |it| drop(it.options.insert("balance".to_owned(), "client".to_owned())),
-        |it| {
-            drop(
-                it.labels
-                    .insert("overlay.allow-from".to_owned(), "proxy".to_owned()),
-            )
-        },
-        |it| {
-            drop(
-                it.labels
-                    .insert(ClusterService::MOVING.to_owned(), String::new()),
-            )
-        },
+        |it| it.options.extend([pair("balance")]),
+        |it| it.labels.extend([pair("overlay.allow-from")]),
+        |it| it.labels.extend([pair(ClusterService::MOVING)]),
         |it| drop(it.labels.remove(ClusterService::OF_DOCKER)),
     ];
     for change in by_hand {

@@ -36,13 +36,14 @@ fn label(number: u128, name: &str) -> Change {
 #[test]
 fn only_dockers_tasks_leave_the_copies_as_they_are() {
     let mut world = world();
-    for (change, is_about_tasks) in [
-        (lease_address(2, 1, "10.1.0.99"), true),
-        (label(1, ClusterService::IDLE), true),
-        (give_back(2, 1, &[net("10.1.0.99/32")]), true),
-        (lease_address(2, 2, "10.2.0.99"), false),
-        (label(2, ClusterService::IDLE), false),
-        (label(1, "overlay.allow-from"), false),
+    for (change, is_about_tasks, can_wait) in [
+        (lease_address(2, 1, "10.1.0.99"), true, false),
+        (label(1, ClusterService::IDLE), true, true),
+        (label(1, ClusterService::ENDING), true, false),
+        (give_back(2, 1, &[net("10.1.0.99/32")]), true, true),
+        (lease_address(2, 2, "10.2.0.99"), false, false),
+        (label(2, ClusterService::IDLE), false, false),
+        (label(1, "overlay.allow-from"), false, false),
     ] {
         let (before, said) = (world.state.clone(), format!("{change:?}"));
 
@@ -61,6 +62,11 @@ fn only_dockers_tasks_leave_the_copies_as_they_are() {
         assert_eq!(
             delta.changes.iter().all(|it| it.is_about_tasks(&view)),
             is_about_tasks,
+            "{said}"
+        );
+        assert_eq!(
+            delta.changes.iter().all(|it| it.can_wait(&view)),
+            can_wait,
             "{said}"
         );
         delta.apply_to(&mut view).unwrap();
