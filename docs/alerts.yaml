@@ -38,6 +38,10 @@ groups:
         expr: overlay_problems{kind!~"path|managers"} > 0
         for: 10m
         annotations: {summary: "A problem of the kind {{ $labels.kind }} lasts. Run overlay doctor on {{ $labels.instance }}."}
+      - alert: OverlayCheckFailed
+        expr: overlay_doctor_checks{verdict="fail"} > 0
+        for: 7m
+        annotations: {summary: "The check {{ $labels.check }} fails: traffic or the start of tasks is broken. Run overlay doctor on {{ $labels.instance }}."}
       - alert: OverlayCertificateExpires
         expr: overlay_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h

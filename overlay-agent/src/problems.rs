@@ -91,6 +91,15 @@ pub(crate) struct Problem {
     pub(crate) remedy: String,
     /// Whether it breaks traffic or the start of a task. Some kinds always do.
     pub(crate) is_outage: bool,
+    /// For a path: the packets of which none arrives.
+    pub(crate) blocked: Option<Blocked>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Blocked {
+    Unencrypted,
+    Encrypted,
+    Tcp,
 }
 
 impl Problem {
@@ -100,6 +109,7 @@ impl Problem {
             detail: detail.into(),
             remedy: remedy.into(),
             is_outage: false,
+            blocked: None,
         }
     }
 
@@ -114,6 +124,14 @@ impl Problem {
     pub(crate) fn outage(self) -> Self {
         Self {
             is_outage: true,
+            ..self
+        }
+    }
+
+    #[must_use]
+    pub(crate) fn blocking(self, packets: Blocked) -> Self {
+        Self {
+            blocked: Some(packets),
             ..self
         }
     }

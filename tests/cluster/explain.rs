@@ -1,4 +1,4 @@
-//! `overlay explain` in a swarm: names, free addresses, dead hosts, published ports and rules of the host.
+//! `overlay explain` in a swarm: names, free addresses, dead hosts, blocked paths, other nodes' tasks, published ports and rules of the host.
 
 use std::net::Ipv4Addr;
 
@@ -82,6 +82,71 @@ fn names_free_addresses_and_dead_hosts_are_explained() {
         false,
         "node b, which is unreachable",
     );
+}
+
+#[test]
+fn a_manager_explains_for_a_worker_and_names_what_stops_a_connection() {
+    const TASK: &str = "shop_db.1.0123456789abcdefghijklmno";
+    let swarm = Swarm::start(&["a", "b", "c"], 1).expect("a swarm");
+    swarm.network("blue", &[]).expect("a network");
+    Service::create(
+        &swarm,
+        "shop_db",
+        &["--network", "blue", "--publish", "8080:80"],
+    )
+    .expect("a service");
+    let (_near, _) = swarm.guest(1, "blue", "near").expect("a container");
+    let (_far, _) = swarm.guest(2, "blue", "far").expect("a container");
+    let db = Container::new(swarm.session(), "db").expect("a container");
+    let path = db.namespace().path().to_string_lossy();
+    swarm[1]
+        .overlay(&[
+            "attach",
+            "--service",
+            "shop_db",
+            "--netns",
+            &path,
+            "--name",
+            TASK,
+        ])
+        .expect("a task");
+    let published = format!("192.0.2.3 {}:8080", swarm[1].machine().address());
+    let (manager, ways) = (
+        &swarm[0],
+        ["near shop_db.1:80", "near shop_db:80/TCP", &published],
+    );
+
+    for way in ways {
+        expect(
+            manager,
+            way,
+            false,
+            "nothing listens on port 80/tcp in shop_db.1",
+        );
+    }
+    let _server = db.namespace().listen("[::]:80").expect("a server");
+    for way in ways {
+        expect(manager, way, true, "node b has answered");
+    }
+    expect(manager, "shop_db.1 far", true, "belongs to far");
+    expect(&swarm[2], "far shop_db.1:80", true, "belongs to shop_db.1");
+    expect(&swarm[2], "near shop_db.1", false, "is on this node");
+    expect(manager, "nobody far", false, "nobody not found");
+
+    let rules = "table inet cut { chain out { type filter hook egress device eth0 priority 0; udp dport 4789 drop; }; }";
+    swarm[1]
+        .namespace()
+        .exec("nft", &[&rules.replace("inet", "netdev")])
+        .expect("rules");
+    assert!(
+        !swarm[2]
+            .findings(&[])
+            .expect("a test of the paths")
+            .is_empty()
+    );
+    for way in ["far shop_db:80", "far near", "near far"] {
+        expect(&swarm[2], way, false, "VXLAN (port 4789/udp) is blocked");
+    }
 }
 
 #[test]

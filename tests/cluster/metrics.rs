@@ -100,6 +100,29 @@ fn metrics_count_what_passes_two_busy_hosts() {
 }
 
 #[test]
+fn the_checks_of_doctor_run_by_themselves_and_an_alert_follows_them() {
+    const FAILURES: &str = "overlay_doctor_checks{check=\"firewall\",verdict=\"fail\"} 0\n";
+    let settings = format!("{LISTEN}audit_interval: 500ms\n");
+    let swarm = Swarm::with(Wiring::default(), &["a"], 1, &settings).expect("a swarm");
+    let nft = |command| swarm[0].namespace().exec("nft", &[command]).expect("rules");
+    let await_failure = |is_expected: bool| {
+        let mut last = String::new();
+        interrupt::eventually(AGREED, "the checks run", || {
+            last = page(&swarm[0]);
+            last.contains("check=\"firewall\"") && last.contains(FAILURES) != is_expected
+        });
+        promtool::firing(ALERTS.as_ref(), &[Some(last)]).expect("alerts")
+    };
+    assert_eq!(await_failure(false), [""; 0]);
+
+    nft("table inet own { chain f { type filter hook forward priority 0; policy drop; }; }");
+
+    assert_eq!(await_failure(true), ["OverlayCheckFailed"]);
+    nft("delete table inet own");
+    await_failure(false);
+}
+
+#[test]
 fn the_documented_alerts_are_valid() {
     promtool::check_rules(ALERTS.as_ref()).expect("valid alerts");
 }

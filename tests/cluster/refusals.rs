@@ -18,10 +18,13 @@ fn a_host_in_no_swarm_says_so() {
     for line in ["node ls", "network create blue", "swarm join-token worker"] {
         refused(
             &swarm[0],
-            &[(line, "not part of a swarm"), (line, "overlay swarm init")],
+            &[
+                (line, "not part of a cluster"),
+                (line, "overlay swarm init"),
+            ],
         );
     }
-    refused(&swarm[0], &[("swarm leave", "not part of a swarm")]);
+    refused(&swarm[0], &[("swarm leave", "not part of a cluster")]);
     swarm.init(0).expect("swarm init");
     let again = "swarm init --advertise-addr 192.0.2.1";
     refused(&swarm[0], &[(again, "already part of a swarm")]);

@@ -9,10 +9,14 @@ pub(crate) mod task_networks;
 
 use std::{sync::Arc, time::Instant};
 
-use overlay_api::{ApiError, refusals, types::Event};
+use overlay_api::{
+    ApiError, refusals,
+    types::{CheckVerdict, Event},
+};
 use overlay_config::Settings;
 use overlay_datapath::bpf::Features;
 use overlay_model::Attachment;
+use parking_lot::Mutex;
 use tokio::{
     sync::{broadcast, watch},
     task,
@@ -20,7 +24,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::{
-    attach::Membership, drain::drain, names::check_dns_names, networks::find_network,
+    attach::Membership,
+    drain::drain,
+    names::check_dns_names,
+    networks::{find_network, is_dockers_id},
 };
 use crate::{
     owner::{self, Amendment},
@@ -44,6 +51,8 @@ pub(crate) struct Agent {
     pub(crate) attaching: task_networks::Attaching,
     /// Why no metrics are served although they are configured.
     pub(crate) metrics_problem: watch::Receiver<overlay_metrics::Problem>,
+    /// The name and the verdict of each local check, from the last run of `doctor`.
+    pub(crate) verdicts: Mutex<Vec<(String, CheckVerdict)>>,
     /// For `overlay monitor`.
     pub(crate) events: broadcast::Sender<Event>,
     pub(crate) cancel: CancellationToken,

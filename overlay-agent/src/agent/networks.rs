@@ -8,7 +8,7 @@ use overlay_api::{
 };
 use overlay_cluster::state::{
     Change, CreateNetwork, Family, Reply, adopt_encrypted, check_direct_routing,
-    check_node_options, encrypted, only_docker_encrypts, without_effect,
+    check_node_options, encrypted, lower_keyword, only_docker_encrypts, without_effect,
 };
 use overlay_model::{
     ClusterNetwork, ClusterService, NetworkId, NodeId, SHORT_ID, policy::Direction, spelling,
@@ -25,6 +25,9 @@ impl Agent {
     ) -> Result<NetworkCreated, ApiError> {
         spelling::adopt_labels(&mut call.options, &mut call.labels);
         adopt_encrypted(&mut call.options);
+        for (option, value) in &mut call.options {
+            lower_keyword(option, value);
+        }
         let access = self.access()?;
         let families = [(Family::Ipv4, call.ipv4), (Family::Ipv6, call.ipv6)];
         let families = families.into_iter().filter(|(_, is_wanted)| *is_wanted);
@@ -88,6 +91,11 @@ impl Agent {
                 options.entry(direction.key().to_owned()).or_insert(list);
             }
         }
+        for (option, value) in &mut options {
+            if let Some(value) = value {
+                lower_keyword(option, value);
+            }
+        }
         let set = options
             .iter()
             .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
@@ -99,13 +107,6 @@ impl Agent {
             .change(Change::UpdateNetwork { network, options })
             .await?;
         find_network(&access, &network.to_string())
-    }
-
-    /// Has the managers remove a network, by name or identifier, if nobody uses it. Only on a manager.
-    pub(crate) async fn remove_network(&self, reference: &str) -> Result<ClusterNetwork, ApiError> {
-        let network = find_network(&*self.manager()?, reference)?;
-        self.remove_unused(&network).await?;
-        Ok(network)
     }
 
     /// Has the managers remove a network if nobody uses it. A worker may only remove those that it has created.
@@ -147,7 +148,7 @@ impl Agent {
     }
 }
 
-/// The network of this name, identifier, or unique beginning of that.
+/// The network of this name, identifier, or unique beginning of that. Docker's identifier will do, too.
 pub(crate) fn find_network(access: &Access, name: &str) -> Result<ClusterNetwork, ApiError> {
     let view = access.view.borrow();
     if let Some(network) = view.network(name) {
@@ -156,7 +157,7 @@ pub(crate) fn find_network(access: &Access, name: &str) -> Result<ClusterNetwork
     let alike = view.networks.values();
     let mut alike = alike.filter(|network| {
         let id = network.id.to_string();
-        !name.is_empty() && id.starts_with(name)
+        !name.is_empty() && id.starts_with(name) || is_dockers_id(name, network.docker_network())
     });
     match (alike.next(), alike.next()) {
         (Some(network), None) => Ok(network.clone()),
@@ -166,4 +167,9 @@ pub(crate) fn find_network(access: &Access, name: &str) -> Result<ClusterNetwork
         .with_help("use a longer prefix, or the network name")),
         (None, _) => Err(refusals::no_network(name)),
     }
+}
+
+/// Whether a reference is the identifier that Docker has for an object, whole or as short as Docker prints it.
+pub(crate) fn is_dockers_id(reference: &str, id: Option<&str>) -> bool {
+    reference.len() >= SHORT_ID && id.is_some_and(|id| id.starts_with(reference))
 }

@@ -3,6 +3,7 @@
 
 mod autolock;
 mod capacity;
+mod docker_owned;
 mod endpoints;
 mod inspection;
 mod networks;

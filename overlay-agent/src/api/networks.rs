@@ -12,9 +12,10 @@ use overlay_api::{
 };
 use overlay_model::{ClusterNetwork, is_name};
 
+use super::docker_owned;
 use crate::{
-    agent::{Agent, check_dns_names},
-    status::{local, networks},
+    agent::{Agent, check_dns_names, find_network},
+    status::{audits, local, networks},
 };
 
 pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {
@@ -59,11 +60,21 @@ async fn create(agent: Arc<Agent>, call: NetworkCreate) -> Result<NetworkCreated
 async fn update(agent: Arc<Agent>, call: NetworkUpdate) -> Result<NetworkInfo, ApiError> {
     let network = agent.update_network(call).await?;
     agent.copy_to_docker().await;
-    Ok(networks::summary_of(&agent.plane()?.shared, &network))
+    let (plane, view) = (agent.plane()?, agent.manager()?.view.borrow().clone());
+    let lifted = audits::lifted(&network, &view, &plane.shared);
+    Ok(NetworkInfo {
+        warnings: Vec::from_iter(
+            lifted.map(|detail| format!("{detail}; {}", audits::remedy(&network))),
+        ),
+        ..networks::summary_of(&plane.shared, &network)
+    })
 }
 
 async fn remove(agent: Arc<Agent>, call: NetworkRemove) -> Result<NetworkInfo, ApiError> {
-    let network = agent.remove_network(&call.name).await?;
+    let access = agent.manager()?;
+    let network = find_network(&access, &call.name)?;
+    docker_owned::check_network_removal(&agent, &access, &network).await?;
+    agent.remove_unused(&network).await?;
     Ok(networks::summary_of(&agent.plane()?.shared, &network))
 }
 
@@ -73,9 +84,13 @@ async fn prune(agent: Arc<Agent>, _: NetworkPrune) -> Result<Vec<NetworkInfo>, A
     let mut gone = Vec::new();
     // As in Docker, the ingress network is never in the way.
     for network in all.into_iter().filter(|network| !network.ingress) {
-        match agent.remove_unused(&network).await {
+        let removal = match docker_owned::check_network_removal(&agent, &access, &network).await {
+            Ok(()) => agent.remove_unused(&network).await,
+            refused => refused,
+        };
+        match removal {
             Ok(()) => gone.push(networks::summary_of(&plane.shared, &network)),
-            // It is in use, or another request has removed it.
+            // It is in use, Docker Swarm has it, or another request has removed it.
             Err(error) if matches!(error.kind, ErrorKind::Conflict | ErrorKind::NotFound) => {}
             Err(mut error) => {
                 let (name, count) = (&network.network.name, gone.len());

@@ -16,9 +16,9 @@ use overlay_cluster::{
 };
 use overlay_model::{NodeId, Role};
 
-use super::autolock;
+use super::{autolock, docker_owned};
 use crate::{
-    agent::Agent,
+    agent::{Agent, is_dockers_id},
     status,
     status::managers::observed_nodes,
     swarm::{Access, greeting::older_nodes, refused},
@@ -57,6 +57,9 @@ async fn update_node(agent: Arc<Agent>, call: NodeUpdate) -> Result<NodeUpdated,
     let access = agent.manager()?;
     let node = find_node(&access, &call.name)?;
     let before = node_info(status::nodes::nodes(&access), node)?;
+    if call.role.is_some() || call.availability.is_some() {
+        docker_owned::check_node_update(&agent, &access, node, &call).await?;
+    }
     let NodeUpdate {
         availability,
         role,
@@ -93,6 +96,7 @@ async fn remove_node(agent: Arc<Agent>, call: NodeRemove) -> Result<NodeInfo, Ap
     let access = agent.manager()?;
     let node = find_node(&access, &call.name)?;
     let info = node_info(status::nodes::nodes(&access), node)?;
+    docker_owned::check_node_removal(&agent, &access, node).await?;
     let change = Change::RemoveNode {
         node,
         force: call.force,
@@ -110,11 +114,18 @@ fn find_node(access: &Access, name: &str) -> Result<NodeId, ApiError> {
     }
     let manager = access.manager();
     let manager = manager.ok_or_else(refusals::not_a_manager)?;
-    manager.consensus().with_state(|state| {
-        let found = state.find_node(name);
-        found
-            .map(|record| record.member.id)
-            .map_err(|error| refused(&error))
+    let found = manager
+        .consensus()
+        .with_state(|state| state.find_node(name).map(|record| record.member.id));
+    found.or_else(|error| {
+        let view = access.view.borrow();
+        let linked = view
+            .members
+            .values()
+            .filter(|it| is_dockers_id(name, it.docker_node()));
+        // A host that has joined again has two.
+        let newest = linked.max_by_key(|it| it.joined);
+        newest.map(|it| it.id).ok_or_else(|| refused(&error))
     })
 }
 

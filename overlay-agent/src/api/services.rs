@@ -12,16 +12,19 @@ use overlay_api::{
 };
 use overlay_cluster::{
     server::{BALANCE, PORT_RANGES},
-    state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit},
+    state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit, lower_keyword},
 };
 use overlay_model::{
     ClusterService, EndpointMode, NetworkId, PortSpec, Role, ServiceId,
     policy::{Direction, Rules},
 };
 
-use super::capacity::{self, Entries};
+use super::{
+    capacity::{self, Entries},
+    docker_owned,
+};
 use crate::{
-    agent::{Agent, find_network},
+    agent::{Agent, find_network, is_dockers_id},
     status::services::{self, tasks_of, with_tasks},
     swarm::{Access, greeting::older_nodes, refused},
 };
@@ -40,11 +43,19 @@ pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {
 fn find_service(access: &Access, name: &str) -> Result<ServiceId, ApiError> {
     let manager = access.manager();
     let manager = manager.ok_or_else(refusals::not_a_manager)?;
-    manager.consensus().with_state(|state| {
-        let found = state.find_service(name);
-        found
-            .map(|service| service.id)
-            .map_err(|error| refused(&error))
+    let found = manager
+        .consensus()
+        .with_state(|state| state.find_service(name).map(|service| service.id));
+    found.or_else(|error| {
+        let view = access.view.borrow();
+        let mut services = view.services.values();
+        let found = services.find(|it| {
+            is_dockers_id(
+                name,
+                it.labels.get(ClusterService::OF_DOCKER).map(String::as_str),
+            )
+        });
+        found.map(|it| it.id).ok_or_else(|| refused(&error))
     })
 }
 
@@ -136,8 +147,11 @@ async fn get(agent: Arc<Agent>, call: GetService) -> Result<ServiceInfo, ApiErro
     Ok(with_tasks(service, &view, &tasks))
 }
 
-async fn create(agent: Arc<Agent>, call: ServiceCreate) -> Result<ServiceCreated, ApiError> {
+async fn create(agent: Arc<Agent>, mut call: ServiceCreate) -> Result<ServiceCreated, ApiError> {
     let access = agent.manager()?;
+    for (option, value) in &mut call.options {
+        lower_keyword(option, value);
+    }
     let networks = network_ids(&access, &call.networks)?;
     let with_vips = match call.mode {
         EndpointMode::Vip => networks.as_slice(),
@@ -178,6 +192,13 @@ async fn create(agent: Arc<Agent>, call: ServiceCreate) -> Result<ServiceCreated
 async fn update(agent: Arc<Agent>, mut call: ServiceUpdate) -> Result<ServiceInfo, ApiError> {
     let access = agent.manager()?;
     let service = find_service(&access, &call.name)?;
+    for (option, value) in &mut call.options {
+        lower_keyword(option, value);
+    }
+    let present = access.view.borrow().services.get(&service).cloned();
+    if let Some(present) = &present {
+        docker_owned::check_service_update(&agent, &access, present, &call).await?;
+    }
     let add_networks = network_ids(&access, &call.add_networks)?;
     check_capacity(&agent, &access, &call.add_ports, &add_networks)?;
     check_versions(&access, &call.add_ports, &call.remove_ports).await?;
@@ -186,7 +207,6 @@ async fn update(agent: Arc<Agent>, mut call: ServiceUpdate) -> Result<ServiceInf
         .check()
         .map_err(ApiError::bad_request)?;
     // As for networks and endpoints, removing rules that do not exist is no error.
-    let present = access.view.borrow().services.get(&service).cloned();
     for label in Direction::BOTH.map(Direction::label) {
         if present
             .as_ref()
@@ -223,6 +243,10 @@ async fn remove(agent: Arc<Agent>, call: ServiceRemove) -> Result<ServiceInfo, A
     let access = agent.manager()?;
     let service = find_service(&access, &call.name)?;
     let info = service_info(&access, service)?;
+    let present = access.view.borrow().services.get(&service).cloned();
+    if let Some(present) = &present {
+        docker_owned::check_service_removal(&agent, &access, present).await?;
+    }
     access.change(Change::RemoveService { service }).await?;
     Ok(info)
 }

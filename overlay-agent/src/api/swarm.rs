@@ -19,7 +19,7 @@ use overlay_cluster::{
 };
 use overlay_model::Role;
 
-use super::autolock;
+use super::{autolock, docker_owned};
 use crate::{
     agent::Agent,
     status::nodes,
@@ -91,7 +91,9 @@ async fn relocate(agent: Arc<Agent>, call: SwarmRelocate) -> Result<SwarmRelocat
 
 async fn leave(agent: Arc<Agent>, call: SwarmLeave) -> Result<Option<SwarmLeft>, ApiError> {
     let lifecycle = Arc::clone(agent.lifecycle()?);
-    let warnings = detached(async move { lifecycle.leave(call).await }).await?;
+    let returning = docker_owned::warning_about_leaving(&agent).await;
+    let mut warnings = detached(async move { lifecycle.leave(call).await }).await?;
+    warnings.extend(returning);
     Ok((!warnings.is_empty()).then_some(SwarmLeft { warnings }))
 }
 
@@ -197,6 +199,9 @@ async fn update(agent: Arc<Agent>, call: SwarmUpdate) -> Result<(), ApiError> {
             );
             return Err(ApiError::conflict(error).with_help("upgrade them first"));
         }
+    }
+    if call.autolock == Some(false) {
+        docker_owned::check_autolock_off(&agent, &access).await?;
     }
     if call.follow_docker {
         agent.follow_docker().await?;

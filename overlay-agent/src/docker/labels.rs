@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use overlay_config::parse_duration;
 use overlay_model::{
     Balance, ClusterService, PortSpec, PublishMode, SourceCheck, policy::Direction, publish,
-    spelling::likely_key,
+    spelling::likely_label,
 };
 
 use crate::problems::Problem;
@@ -38,13 +38,13 @@ pub(super) fn option_of(label: &str) -> Option<&str> {
         .filter(|_| !others.contains(&label))
 }
 
-/// Labels without the prefix that look like rules. [`Labels::read`] reports unknown labels with the prefix.
-pub(super) fn misspelt_rules(labels: &BTreeMap<String, String>) -> Vec<Problem> {
+/// Labels without the prefix that look like ours. [`Labels::read`] reports unknown labels with the prefix.
+pub(super) fn misspelt(labels: &BTreeMap<String, String>) -> Vec<Problem> {
     let others = labels.keys().filter(|label| !label.starts_with(PREFIX));
     let problem = |label: &String| {
         let remedy = format!(
-            "if it is meant as a rule, rename it to {}",
-            likely_key(label)?.label()
+            "if it is meant for this driver, rename it to {}",
+            likely_label(label)?
         );
         Some(Problem::new(
             format!("the label {label} has no effect"),
@@ -80,21 +80,22 @@ impl Labels {
             return Err(format!("it is longer than {LONGEST} bytes"));
         }
         let expected = |what: &str| format!("expected {what}, not `{value}`");
+        let keyword = &*value.to_ascii_lowercase();
         let value = match option {
             "publish" => return ports(value, mode).map(|ports| self.ports = Some(ports)),
             "drain" => {
-                let time = parse_duration(value).filter(|time| time.subsec_nanos() == 0);
+                let time = parse_duration(keyword).filter(|time| time.subsec_nanos() == 0);
                 let seconds = time.and_then(|time| u32::try_from(time.as_secs()).ok());
                 let seconds =
                     seconds.ok_or_else(|| expected("whole seconds, such as 30s or 2m"))?;
                 self.drain_s = Some(seconds);
                 return Ok(());
             }
-            ClusterService::DSR => ClusterService::parse_dsr(value)
+            ClusterService::DSR => ClusterService::parse_dsr(keyword)
                 .ok_or_else(|| expected("`true` or `false`"))?
                 .to_string(),
-            ClusterService::BALANCE => match Balance::parse(value) {
-                Some(Balance::Local | Balance::Client) => value.to_owned(),
+            ClusterService::BALANCE => match Balance::parse(keyword) {
+                Some(Balance::Local | Balance::Client) => keyword.to_owned(),
                 Some(Balance::Even) | None => return Err(expected("`local` or `client`")),
             },
             ClusterService::VIP => addresses(value).ok_or_else(|| expected("IP addresses"))?,
@@ -102,8 +103,8 @@ impl Labels {
                 return Err("it is a label of containers, not of services".to_owned());
             }
             _ => {
-                if let Some(direction) = likely_key(option) {
-                    return Err(format!("did you mean {}?", direction.label()));
+                if let Some(label) = likely_label(&format!("{PREFIX}{option}")) {
+                    return Err(format!("did you mean {label}?"));
                 }
                 let known =
                     "overlay.publish, overlay.dsr, overlay.drain, overlay.vip and overlay.balance";
@@ -117,16 +118,10 @@ impl Labels {
     }
 }
 
-/// Values of `--publish`, separated by white space. All of them or none: in `80:80 from=10.0.0.0/8`, the first part
+/// Values of `--publish`, separated by white space or commas. All of them or none: in `80:80 from=10.0.0.0/8`, the first part
 /// alone would open the port to everybody.
 fn ports(text: &str, mode: PublishMode) -> Result<Vec<PortSpec>, String> {
-    let texts: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-    if let Some(cut) = texts.iter().find(|text| text.ends_with(',')) {
-        return Err(format!(
-            "`{cut}` ends with a comma; separate ports with spaces"
-        ));
-    }
-    let ports = publish::several(&texts, mode)?;
+    let ports = publish::several(&publish::split_list(text)?, mode)?;
     let mut addresses = ports.iter().filter_map(|port| port.address);
     // A service would get the port in both families.
     if let Some(all) = addresses.find(|it| it.is_unspecified() && mode == PublishMode::Ingress) {
@@ -171,7 +166,7 @@ mod tests {
             ("overlay.dsr", ""),
             ("overlay.drain", "2m"),
             ("overlay.vip", "10.0.1.200, fd00::0:1"),
-            ("overlay.balance", "local"),
+            ("overlay.balance", "Local"),
             ("overlay.service", "web"),
             ("traefik.enable", "true"),
         ]);

@@ -1,6 +1,6 @@
 //! `overlay doctor --all-nodes`: a manager collects the findings of every node.
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use overlay_api::{
@@ -8,7 +8,7 @@ use overlay_api::{
     types::{Check, CheckVerdict, NodeState},
 };
 use overlay_model::Member;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::{diagnose, docker_swarm::ready_nodes, fail, failure, finding, ok, warn};
 use crate::{
@@ -17,7 +17,10 @@ use crate::{
         managers::observed_nodes,
         nodes::{members, state},
     },
-    swarm::{Access, questions::Question},
+    swarm::{
+        Access, deferred,
+        questions::{Question, Questions},
+    },
 };
 
 const NAME: &str = "node";
@@ -25,12 +28,18 @@ const NAME: &str = "node";
 /// Less than the command waits.
 const TIMEOUT: Duration = Duration::from_secs(50);
 
-/// Time between two questions to a node that is at work.
-const INTERVAL: Duration = Duration::from_millis(200);
-
 const NODES_AT_ONCE: usize = 32;
 
 pub(crate) async fn collect(agent: &Agent) -> Result<Vec<Check>, ApiError> {
+    if agent.settings.docker.is_for_swarm && agent.plane().is_err() && !agent.is_resuming() {
+        let mut checks = diagnose(agent).await?;
+        checks.push(warn(
+            NAME,
+            "the other nodes were not checked, because the cluster only forms with the first network of this driver",
+            "run `docker network create --driver overlay-ebpf:latest check` on a manager, then repeat this command there",
+        ));
+        return Ok(checks);
+    }
     let (access, deadline) = (agent.manager()?, Instant::now() + TIMEOUT);
     let present = members(&access)
         .into_iter()
@@ -64,29 +73,11 @@ pub(crate) async fn collect(agent: &Agent) -> Result<Vec<Check>, ApiError> {
 
 /// Runs the checks that managers ask for. Never ends.
 pub(crate) async fn serve(agent: Arc<Agent>) {
-    let Ok(mut memberships) = agent.lifecycle().map(|it| it.subscribe()) else {
-        return pending().await;
-    };
-    loop {
-        let questions = memberships
-            .borrow_and_update()
-            .as_ref()
-            .map(|it| Arc::clone(&it.questions));
-        let serving = async {
-            while let Some(questions) = &questions {
-                let requests = questions.diagnoses.next().await;
-                questions
-                    .diagnoses
-                    .finish(&requests, &findings(&agent).await);
-            }
-            pending::<()>().await;
-        };
-        tokio::select! {
-            () = serving => {}
-            // The lifecycle keeps the sender.
-            _ = memberships.changed() => {}
-        }
-    }
+    let (work, select) = (
+        |()| findings(&agent),
+        |it: &Questions| Arc::clone(&it.diagnoses),
+    );
+    deferred::serve(agent.lifecycle().ok(), select, work).await;
 }
 
 /// This node's checks that have not passed, or one line that says so.
@@ -117,15 +108,8 @@ async fn ask(access: &Access, node: &Member, is_ready_in_docker: bool) -> Vec<Ch
         )];
     }
     let question = Question::Findings(rand::random());
-    while let Some(answer) = access
-        .questions
-        .ask::<Option<_>>(node.id, question.clone())
-        .await
-    {
-        match answer {
-            Some(findings) => return findings,
-            None => sleep(INTERVAL).await,
-        }
+    if let Some(findings) = access.questions.ask_until_done(node.id, question).await {
+        return findings;
     }
     let observed = observed_nodes(access)
         .await

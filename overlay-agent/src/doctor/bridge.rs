@@ -1,11 +1,11 @@
 //! Where the data plane differs from a bridge in a way that somebody on this host has run into.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use nix::net::if_::if_indextoname;
 use overlay_api::{advice::check_log, types::Check};
 use overlay_datapath::{
-    bpf::{AttachMode, Counters, Reason},
+    bpf::AttachMode,
     control::{Expected, Program},
 };
 use overlay_kernel::netlink::{Direction, Error, Socket};
@@ -17,17 +17,16 @@ use crate::shared::Shared;
 pub(crate) const SOURCE_CHECK_ADVICE: &str =
     "routers and containers with floating addresses need source-check=off";
 
-/// Says how many packets the source check has dropped, if any.
+/// How long after the last one the packets that the source check has dropped are reported.
+const RECENT: Duration = Duration::from_mins(1);
+
+/// Says how many packets the source check has dropped, if it still does.
 pub(crate) fn spoofed_packets(shared: &Shared) -> Option<String> {
-    let drops = Counters::read(&shared.pins).ok()?.drops;
-    let spoofed = drops
-        .iter()
-        .filter(|(reason, _)| matches!(reason, Reason::SpoofedMac | Reason::SpoofedAddress));
-    let packets: u64 = spoofed.map(|(_, total)| total.packets).sum();
-    (packets > 0).then(|| {
+    let drops = shared.drops.spoofed(&shared.pins)?;
+    drops.has_grown_within(RECENT).then(|| {
         format!(
-            "dropped {} that containers sent from addresses other than their own",
-            count(packets, "packet")
+            "dropped {} that containers sent from addresses other than their own, some of them in the last minute",
+            count(drops.packets, "packet")
         )
     })
 }

@@ -7,11 +7,12 @@ use std::{
 };
 
 use overlay_api::{ApiError, types::Check};
-use overlay_config::DockerSettings;
-use overlay_docker::engine::Engine;
+use overlay_config::Settings;
+use overlay_docker::{DRIVER, engine::Engine};
 use tokio::time::timeout;
 
-use super::problems::DOCKER;
+use super::{fail, failure, problems::DOCKER};
+use crate::agent::docker::records::plugin_marker;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -21,14 +22,34 @@ const CRASHING: [&str; 3] = ["29.0.0", "29.0.1", "29.0.2"];
 /// Where Docker mounts the network namespaces of its containers.
 const NAMESPACES: &str = "/run/docker/netns";
 
-pub(super) async fn check(docker: &DockerSettings) -> Option<Check> {
+pub(super) async fn check(settings: &Settings) -> Option<Check> {
+    let docker = &settings.docker;
     if !docker.is_there() {
         return None;
     }
     // Another check reports a Docker that does not answer.
     let release = timeout(TIMEOUT, Engine::release(&docker.engine)).await;
-    let error = check_engine(&release.ok()?.ok()?).err()?;
-    Some(super::failure(DOCKER, error))
+    if let Err(error) = check_engine(&release.ok()?.ok()?) {
+        return Some(failure(DOCKER, error));
+    }
+    if !plugin_marker(&settings.data_dir).exists() {
+        return None;
+    }
+    let plugin = format!("{DRIVER}:latest");
+    let asking = async {
+        Engine::connect(&docker.engine)
+            .await?
+            .has_plugin(&plugin)
+            .await
+    };
+    let is_enabled = timeout(TIMEOUT, asking).await.ok()?.ok()?;
+    (!is_enabled).then(|| {
+        fail(
+            DOCKER,
+            format!("the plugin {plugin} is disabled or was removed, so no task can start on networks of this driver here"),
+            "run `overlay-agent enable-plugin`",
+        )
+    })
 }
 
 /// Checks this host's Docker, which has this version.

@@ -18,6 +18,7 @@ mod limits;
 mod names;
 mod offload;
 mod options;
+mod other_drivers;
 mod outside;
 mod policies;
 mod problems;
@@ -41,7 +42,9 @@ use overlay_datapath::{bpf::map_uses, control::Expected};
 use overlay_docker::engine::Engine;
 use overlay_model::{chain, policy::Names};
 use rules::ClusterPorts;
-pub(crate) use rules::{ban, check_opened_chains, check_output_rules, dropping_rule};
+pub(crate) use rules::{
+    Verdict, check_opened_chains, check_output_rules, verdict_for_client, verdict_for_container,
+};
 use tokio::time::timeout;
 
 pub(crate) use self::bridge::{SOURCE_CHECK_ADVICE, spoofed_packets};
@@ -56,6 +59,39 @@ use crate::{
 
 /// Runs all checks. Users and scripts see them in this order.
 pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
+    let mut checks = diagnose_locally(agent).await?;
+    if let Ok(access) = agent.access() {
+        let (report, tested) =
+            tokio::join!(survey::survey(agent, &access), access.paths.test_some());
+        // The test has renewed the problems of the paths.
+        checks.retain(|check| check.name != problems::PATHS);
+        let paths = agent
+            .problems
+            .all()
+            .into_iter()
+            .filter(|it| it.kind == Kind::Path);
+        checks.extend(paths.filter_map(problems::check));
+        checks.extend(problems::paths(&tested));
+        checks.extend(cluster::findings(&report));
+    }
+    Ok(checks)
+}
+
+/// Runs the checks that ask no other node, and keeps their verdicts for the metrics.
+pub(crate) async fn diagnose_locally(agent: &Agent) -> Result<Vec<Check>, ApiError> {
+    let checks = local_checks(agent).await;
+    let failed = checks
+        .as_ref()
+        .err()
+        .map(|error| failure("agent", error.clone()));
+    let all = checks.iter().flatten().chain(&failed);
+    *agent.verdicts.lock() = all
+        .map(|check| (check.name.clone(), check.verdict))
+        .collect();
+    checks
+}
+
+async fn local_checks(agent: &Agent) -> Result<Vec<Check>, ApiError> {
     let Ok(plane) = agent.plane() else {
         let mut checks = match agent.lifecycle.as_ref().filter(|_| agent.is_resuming()) {
             Some(lifecycle) => survey::resuming(lifecycle),
@@ -63,8 +99,7 @@ pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
         };
         checks.push(host::data_directory(&agent.settings.data_dir));
         checks.extend(missing_plugin(&agent.settings.docker).await);
-        checks.extend(engine::check(&agent.settings.docker).await);
-        checks.extend(integrations(agent));
+        checks.extend(integrations(agent).await);
         return Ok(checks);
     };
     let ports = agent.access().ok().map(|access| ClusterPorts {
@@ -78,16 +113,7 @@ pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
     let mut checks = checks?;
     let used = status::limits::all(&plane.shared, &docker);
     checks.extend(limits::nearly_full(&used, docker.waiting));
-    let mut of_cluster = Vec::new();
-    if let Ok(access) = agent.access() {
-        let (report, tested) =
-            tokio::join!(survey::survey(agent, &access), access.paths.test_some());
-        of_cluster.extend(problems::paths(&tested));
-        of_cluster.extend(cluster::findings(&report));
-    }
-    checks.extend(engine::check(&agent.settings.docker).await);
-    checks.extend(integrations(agent));
-    checks.extend(of_cluster);
+    checks.extend(integrations(agent).await);
     Ok(checks)
 }
 
@@ -125,16 +151,21 @@ async fn this_host_at_rest(
 }
 
 /// The checks of metrics and Docker, and the listed problems.
-fn integrations(agent: &Agent) -> Vec<Check> {
+async fn integrations(agent: &Agent) -> Vec<Check> {
+    let (of_engine, labels) =
+        tokio::join!(engine::check(&agent.settings), other_drivers::checks(agent));
+    let is_engine_usable = of_engine.is_none();
+    let mut checks = Vec::from_iter(of_engine);
     let problem = agent.metrics_problem.borrow().clone();
-    let mut checks = Vec::from_iter(metrics(agent.settings.metrics, problem.as_deref()));
+    checks.extend(metrics(agent.settings.metrics, problem.as_deref()));
+    checks.extend(labels);
     let mut listed = agent.problems.all();
     if let Some(records) = &agent.docker {
         // They cannot be checked again without Docker.
         listed.retain(|it| records.engine_error().is_none() || !Kind::OF_DOCKER.contains(&it.kind));
         // The package enables the Docker driver even on hosts without Docker.
         if agent.settings.docker.is_there() {
-            checks.extend(docker(agent, records, &listed));
+            checks.extend(docker(agent, records, &listed).filter(|_| is_engine_usable));
             checks.extend(half_moved(records));
         }
         checks.extend(docker_records(&records.damaged()));
@@ -276,7 +307,8 @@ async fn missing_plugin(docker: &DockerSettings) -> Option<Check> {
     // Another check reports a Docker that does not answer.
     let asking = async { Engine::connect(&docker.engine).await?.local_node().await };
     timeout(TIMEOUT, asking).await.ok()?.ok()?.id?;
-    Some(fail(
+    // It is the next step of every installation. Once the swarm has networks of this driver, the managers' check fails.
+    Some(warn(
         problems::DOCKER,
         "this host is in Docker Swarm, but its tasks cannot use this driver yet",
         "run `overlay-agent enable-plugin`",

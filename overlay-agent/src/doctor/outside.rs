@@ -122,7 +122,7 @@ pub(super) fn port_paths(shared: &Shared) -> Vec<Check> {
 }
 
 fn exhaustion(shared: &Shared) -> Option<Check> {
-    let drops = shared.tracking.look()?;
+    let drops = shared.drops.tracking()?;
     let number = |name: &str| fs::read_to_string(format!("{TRACKING}{name}")).unwrap_or_default();
     drops.has_grown_within(RECENT).then(|| {
         fail(

@@ -12,7 +12,7 @@ use overlay_model::{
 };
 
 use super::{fail, ok, some_of, warn};
-use crate::{clock::unix_time, shared::Shared};
+use crate::{clock::unix_time, shared::Shared, status::audits};
 
 const NAME: &str = "policies";
 
@@ -36,6 +36,10 @@ pub(super) fn checks(shared: &Shared, known: &[Names]) -> Vec<Check> {
             &Rules::of_options(&known.options),
         );
         checks.extend(misspelt_keys(known));
+    }
+    for known in zone.view().networks.values() {
+        let lifted = audits::lifted(known, zone.view(), shared);
+        checks.extend(lifted.map(|detail| warn(NAME, detail, audits::remedy(known))));
     }
     for service in zone.view().services.values() {
         read("service", &service.name, &Rules::of_labels(&service.labels));
@@ -93,6 +97,8 @@ struct Peers {
     stacks: BTreeSet<String>,
     /// Each with the first list that has it.
     unmatched: BTreeMap<Peer, String>,
+    /// The same for keywords that are spelt like a name, and may be meant as that.
+    ambiguous: BTreeMap<String, String>,
 }
 
 impl Peers {
@@ -126,6 +132,13 @@ impl Peers {
 
     fn look_for(&mut self, owner: &str, rules: &Rules) {
         for direction in Direction::BOTH {
+            for word in rule::capitalised_keywords(rules.get(direction).unwrap_or_default()) {
+                if self.has(&Peer::Name(word.to_owned())) {
+                    self.ambiguous
+                        .entry(word.to_owned())
+                        .or_insert_with(|| format!("{direction} of {owner}"));
+                }
+            }
             let list = rules.get(direction).and_then(|list| rule::parse(list).ok());
             for Rule { peer, .. } in list.into_iter().flatten() {
                 if !self.has(&peer) {
@@ -167,6 +180,13 @@ impl Peers {
                 None => others.push(format!("`{peer}` in {list}")),
             }
         }
+        checks.extend(self.ambiguous.iter().map(|(word, list)| {
+            warn(
+                NAME,
+                format!("`{word}` in {list} is read as a keyword, although a service or a container has that name"),
+                "write the keyword in lower case; for the service or the container, use its full name or rename it",
+            )
+        }));
         if !others.is_empty() {
             checks.push(ok(
                 NAME,

@@ -12,7 +12,7 @@ use crate::{
 };
 
 pub(super) const DOCKER: &str = "docker";
-const PATHS: &str = "paths";
+pub(super) const PATHS: &str = "paths";
 
 /// From this age on, a problem's line has it.
 const OLD: Duration = Duration::from_mins(1);

@@ -11,7 +11,7 @@ use overlay_datapath::{
 use overlay_kernel::netlink::Socket;
 use overlay_model::{Encap, InterfaceEntry, PeerEntry, PeerId, Place, Protocol, RouteEntry, chain};
 
-use super::{delivery, ipsec, outside, query::Query, service, steps::Steps, switch};
+use super::{delivery, ipsec, outside, path, query::Query, service, steps::Steps, switch};
 use crate::{doctor, plumbing::TUNNEL_NAME, shared::Shared};
 
 /// Walks to the end or to the step that stops the packet; returns whether it arrives.
@@ -65,7 +65,8 @@ pub(super) fn walk(
     let name = node.map_or("unknown", |node| node.name.as_str());
     steps.pass("peer", format!("node {name} at {}", peer.remote));
     Ok(is_in_use(shared, query, name, steps)
-        && send(shared, query, (&peer, interface.is_encrypted), steps))
+        && send(shared, query, (&peer, interface.is_encrypted), steps)
+        && path::walk(shared, &[Some(peer.remote)], query.carriage(shared), steps))
 }
 
 /// Whether an endpoint of the node has the destination, as far as this node knows.
@@ -264,8 +265,8 @@ fn send(
             );
         }
     }
-    let path = direct_path(shared, query, peer);
-    match &path {
+    let direct = direct_path(shared, query, peer);
+    match &direct {
         Some(Err(reason)) => steps.note("direct routing", format!("not used, because {reason}")),
         Some(Ok(())) if query.port.is_none() => steps.note(
             "direct routing",
@@ -288,7 +289,7 @@ fn send(
                 );
             }
         }
-    } else if path == Some(Ok(())) && query.port.is_some() {
+    } else if direct == Some(Ok(())) && query.port.is_some() {
         steps.pass(
             "encapsulation",
             "none: sent to the node's MAC address (direct routing)",

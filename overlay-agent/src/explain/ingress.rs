@@ -6,7 +6,7 @@ use overlay_datapath::{
 };
 use overlay_model::{Encap, PeerEntry, PeerId, Place};
 
-use super::{delivery, ipsec, query::Query, steps::Steps};
+use super::{delivery, ipsec, path, query::Query, steps::Steps};
 use crate::shared::Shared;
 
 /// Walks to the end or to the step that stops the packet; returns whether it arrives.
@@ -32,6 +32,10 @@ pub(super) fn walk(
             query.source.address, peer.remote
         ),
     );
+
+    if !path::walk(shared, &[Some(peer.remote)], query.carriage(shared), steps) {
+        return Ok(false);
+    }
 
     let known = inspector.get(&Key::PeerAddress(peer.remote))?;
     if known != Some(Row::PeerAddress(peer.remote, id)) {

@@ -3,18 +3,22 @@
 
 mod delivery;
 mod egress;
+mod firewall;
 mod host;
 mod ingress;
 mod ipsec;
 mod listener;
 mod outside;
+mod path;
 mod policy;
 mod port;
 mod published;
 mod query;
+pub(crate) mod remote;
 mod service;
 mod steps;
 mod switch;
+mod task_names;
 
 use overlay_api::{
     ApiError,
@@ -23,20 +27,32 @@ use overlay_api::{
 use query::Query;
 use steps::Steps;
 
-use crate::{agent::Agent, problems::Kind, shared::Shared};
+use crate::{agent::Agent, problems::Kind, shared::Shared, swarm::known_claims};
 
-pub(crate) async fn explain(agent: &Agent, call: Explain) -> Result<Explanation, ApiError> {
+pub(crate) async fn explain(agent: &Agent, mut call: Explain) -> Result<Explanation, ApiError> {
+    port::split(&call.destination)?;
+    if let (Ok(access), Ok(plane)) = (agent.access(), agent.plane()) {
+        call = task_names::with_full_names(call, &known_claims(&access, &plane.shared).await);
+    }
+    match explain_here(agent, call.clone()).await {
+        Ok(explanation) => Ok(explanation),
+        Err(error) => remote::ask(agent, call).await.unwrap_or(Err(error)),
+    }
+}
+
+async fn explain_here(agent: &Agent, call: Explain) -> Result<Explanation, ApiError> {
     let follow = move |shared: &Shared| {
-        walk(
-            shared,
-            &call.source,
-            &call.destination,
-            call.network.as_deref(),
-        )
-    };
-    let (mut explanation, query) = agent.blocking(follow).await?;
-    if let Some(query) = query {
         let mut steps = Steps::default();
+        let walked = walk(
+            shared,
+            (&call.source, &call.destination),
+            call.network.as_deref(),
+            &mut steps,
+        )?;
+        Ok((walked, steps))
+    };
+    let ((mut explanation, query), mut steps) = agent.blocking(follow).await?;
+    if let Some(query) = query {
         for endpoint in query
             .source
             .endpoint
@@ -51,17 +67,16 @@ pub(crate) async fn explain(agent: &Agent, call: Explain) -> Result<Explanation,
             }
         }
         explanation.arrives = explanation.arrives && policy::walk(agent, query, &mut steps).await?;
-        explanation.steps.extend(steps.into_vec());
     }
-    Ok(explanation)
+    Ok(steps.finish(explanation))
 }
 
 /// Follows the packet through the maps. Also returns its query, unless it comes from a client of a published port.
 fn walk(
     shared: &Shared,
-    source: &str,
-    destination: &str,
+    (source, destination): (&str, &str),
     network: Option<&str>,
+    steps: &mut Steps,
 ) -> Result<(Explanation, Option<Query>), ApiError> {
     let (destination, port) = port::split(destination)?;
     let inspector = shared
@@ -72,25 +87,26 @@ fn walk(
         && published::is_external(shared, client, address)
     {
         return Ok((
-            published::explain(shared, &inspector, client, port.at(address))?,
+            published::explain(shared, &inspector, client, port.at(address), steps)?,
             None,
         ));
     }
-    let mut steps = Steps::default();
-    let query = Query::resolve(shared, (source, destination), port, network, &mut steps)?;
+    let query = Query::resolve(shared, (source, destination), port, network, steps)?;
     let walked = match (&query.source.endpoint, &query.destination.endpoint) {
-        (Some(_), _) => egress::walk(shared, &inspector, &query, &mut steps),
-        (None, Some(_)) => ingress::walk(shared, &inspector, &query, &mut steps),
+        (Some(_), _) => egress::walk(shared, &inspector, &query, steps),
+        (None, Some(_)) => ingress::walk(shared, &inspector, &query, steps),
         (None, None) => return Err(query.not_on_this_node(shared)),
     };
-    let arrives = walked.map_err(|error| ApiError::internal(&error))?
-        && listener::walk(shared, &[query.target()], port, &mut steps);
+    let arrives = walked.map_err(|error| ApiError::internal(&error))?;
+    if arrives {
+        listener::check(shared, &[query.target()], port, steps);
+    }
     let explanation = Explanation {
         source: query.source.to_string(),
         destination: query.destination.to_string(),
         network: query.network.name.clone(),
         arrives,
-        steps: steps.into_vec(),
+        steps: Vec::new(),
     };
     Ok((explanation, Some(query)))
 }

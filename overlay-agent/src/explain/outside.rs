@@ -8,7 +8,7 @@ use overlay_datapath::{
 };
 use overlay_model::{Attachment, InterfaceEntry, chain, is_link_local};
 
-use super::{host::HostRoute, published, query::Query, steps::Steps};
+use super::{firewall, host::HostRoute, published, query::Query, steps::Steps};
 use crate::{
     doctor,
     plumbing::{DNS_ADDRESSES, DNS_PORT, GATEWAY_NAME, docker_gateway, host_address},
@@ -200,8 +200,8 @@ fn through_host(
         return Ok(true);
     }
     let device = (!route.is_local).then_some(route.link.name.as_str());
-    Ok(match doctor::dropping_rule(pools, source, port, device) {
-        Some(rule) => steps.stop("firewall", format!("dropped by {rule}")),
-        None => true,
-    })
+    Ok(firewall::walk(
+        doctor::verdict_for_container(pools, source, port, device),
+        steps,
+    ))
 }

@@ -36,6 +36,7 @@ pub(super) fn split(text: &str) -> Result<(&str, Option<Port>), ApiError> {
 }
 
 fn parse(text: &str) -> Option<Port> {
+    let text = &*text.to_ascii_lowercase();
     let (number, protocol) = match text.split_once('/') {
         None => (text, Protocol::Tcp),
         Some((number, "tcp")) => (number, Protocol::Tcp),
@@ -55,7 +56,7 @@ mod tests {
     fn a_port_is_split_from_its_host() {
         for (text, host, protocol, number) in [
             ("192.0.2.1:80", "192.0.2.1", Protocol::Tcp, 80),
-            ("[::1]:53/udp", "::1", Protocol::Udp, 53),
+            ("[::1]:53/UDP", "::1", Protocol::Udp, 53),
             ("web:5000/sctp", "web", Protocol::Sctp, 5000),
         ] {
             assert_eq!(

@@ -10,9 +10,9 @@ use overlay_datapath::{
 use overlay_model::{DirectPath, Place, PortEntry, PortKey, Protocol, PublishedPort};
 
 use super::{
-    host,
+    firewall, host,
     host::HostRoute,
-    listener,
+    path::Carriage,
     port::Port,
     query::{networks_containing, no_common_family},
     service,
@@ -43,6 +43,7 @@ pub(super) fn explain(
     inspector: &KernelInspector,
     client: IpAddr,
     port: PortKey,
+    steps: &mut Steps,
 ) -> Result<Explanation, ApiError> {
     if client.is_ipv4() != port.address.is_ipv4() {
         return Err(no_common_family());
@@ -53,7 +54,6 @@ pub(super) fn explain(
             ApiError::bad_request(problem).with_help("run this command on the node that has it")
         );
     }
-    let mut steps = Steps::default();
     let internal = |error| ApiError::internal(&error);
     steps.pass(
         "address",
@@ -63,11 +63,11 @@ pub(super) fn explain(
         ),
     );
     let is_dockers =
-        find(inspector, port).map_err(internal)?.is_none() && is_dockers(shared, port, &mut steps);
+        find(inspector, port).map_err(internal)?.is_none() && is_dockers(shared, port, steps);
     let found = if is_dockers {
         None
     } else {
-        walk(shared, inspector, client, port, &mut steps).map_err(internal)?
+        walk(shared, inspector, client, port, steps).map_err(internal)?
     };
     let desired = shared.desired();
     let network = found.and_then(|entry| desired.network_by_vni(entry.vni));
@@ -76,7 +76,7 @@ pub(super) fn explain(
         destination: format!("port {}/{} at {}", port.port, port.protocol, port.address),
         network: network.map_or_else(String::new, |known| known.network.name.clone()),
         arrives: is_dockers || found.is_some(),
-        steps: steps.into_vec(),
+        steps: Vec::new(),
     })
 }
 
@@ -200,7 +200,17 @@ pub(super) fn serve(
         protocol: port.protocol,
         number: target,
     };
-    Ok(listener::walk(shared, &tasks, Some(port), steps))
+    let carriage = Carriage {
+        is_encrypted: entry.is_encrypted,
+        protocol: Some(port.protocol),
+        may_be_direct: false,
+    };
+    Ok(service::reach(
+        shared,
+        &tasks,
+        (carriage, Some(port)),
+        steps,
+    ))
 }
 
 fn is_allowed(
@@ -260,20 +270,11 @@ fn passes_firewall(
     } else {
         port.port
     };
-    if let Some(rule) = doctor::ban(
-        shared.transit_pools().unwrap_or_default(),
-        client,
-        port,
-        seen,
-        &route.link.name,
-    ) {
-        return steps.stop("firewall", format!("dropped by {rule}"));
-    }
-    steps.note(
-        "firewall",
-        "the host's rules apply; bans by sets or in iptables-legacy are not checked",
-    );
-    true
+    let pools = shared.transit_pools().unwrap_or_default();
+    firewall::walk(
+        doctor::verdict_for_client(pools, client, port, seen, &route.link.name),
+        steps,
+    )
 }
 
 /// The task's port behind a port of a published range.

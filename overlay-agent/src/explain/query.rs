@@ -8,9 +8,9 @@ use std::{
 };
 
 use overlay_api::ApiError;
-use overlay_model::{Attachment, Network, Place, Vni};
+use overlay_model::{Attachment, ClusterNetwork, Network, Place, Vni};
 
-use super::{egress::lease_holder, port::Port, steps::Steps};
+use super::{egress::lease_holder, path::Carriage, port::Port, steps::Steps};
 use crate::{
     shared::{Ambiguous, Shared},
     upkeep::dns,
@@ -98,6 +98,16 @@ impl Query {
         .with_help(help)
     }
 
+    pub(super) fn carriage(&self, shared: &Shared) -> Carriage {
+        let desired = shared.desired();
+        let known = desired.network_by_vni(self.network.vni);
+        Carriage {
+            is_encrypted: known.is_some_and(|it| it.encrypted),
+            protocol: self.port.map(|port| port.protocol),
+            may_be_direct: known.is_some_and(ClusterNetwork::has_direct_routing),
+        }
+    }
+
     /// The destination in its network.
     pub(super) fn target(&self) -> Place {
         Place {
@@ -138,7 +148,7 @@ impl<'a> Reference<'a> {
                 "{text} not found: it is neither an endpoint on this node nor a known DNS name"
             ))
             .with_help(
-                "a node only knows the names on its containers' networks, so run this command on the source's node, or \
+                "a node only knows the names on its containers' networks, so run this command on a manager or the source's node, or \
                  specify an IP address; `overlay endpoint ls --all` lists both",
             )
         })

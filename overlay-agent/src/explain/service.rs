@@ -6,9 +6,15 @@ use overlay_datapath::{
     bpf::KernelInspector,
     control::{Inspect as _, Key, OperationError, Row},
 };
-use overlay_model::{BackendId, Place, RingSpan, SLOTS, VipEntry};
+use overlay_model::{BackendEntry, BackendId, Place, RingSpan, SLOTS, VipEntry};
 
-use super::{listener, query::Query, steps::Steps};
+use super::{
+    listener,
+    path::{self, Carriage},
+    port::Port,
+    query::Query,
+    steps::Steps,
+};
 use crate::shared::Shared;
 
 pub(super) const NO_TASK: &str =
@@ -46,7 +52,24 @@ pub(super) fn walk(
         "service",
         format!("{address} is a service's virtual IP, {choice}"),
     );
-    Ok(listener::walk(shared, &tasks, query.port, steps))
+    Ok(reach(
+        shared,
+        &tasks,
+        (query.carriage(shared), query.port),
+        steps,
+    ))
+}
+
+/// Whether the packet gets to one of these tasks.
+pub(super) fn reach(
+    shared: &Shared,
+    tasks: &[BackendEntry],
+    (carriage, port): (Carriage, Option<Port>),
+    steps: &mut Steps,
+) -> bool {
+    let places: Vec<Place> = tasks.iter().map(|task| task.place).collect();
+    listener::check(shared, &places, port, steps);
+    path::to_tasks(shared, tasks, carriage, steps)
 }
 
 /// Says which tasks of a ring get new flows, and how one is chosen. Also returns them.
@@ -54,7 +77,7 @@ pub(super) fn choice(
     inspector: &KernelInspector,
     ring: RingSpan,
     is_by_client: bool,
-) -> Result<(String, Vec<Place>), OperationError> {
+) -> Result<(String, Vec<BackendEntry>), OperationError> {
     let mut tasks = Vec::new();
     for number in numbers(inspector, ring)? {
         if let Some(Row::Backend(_, entry)) = inspector.get(&Key::Backend(BackendId(number)))? {
@@ -71,8 +94,7 @@ pub(super) fn choice(
     } else {
         ""
     };
-    let places = tasks.iter().map(|task| task.place).collect();
-    Ok((format!("load balanced to {addresses}{place}{how}"), places))
+    Ok((format!("load balanced to {addresses}{place}{how}"), tasks))
 }
 
 /// The numbers of the backends in a ring.

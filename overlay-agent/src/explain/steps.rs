@@ -1,9 +1,13 @@
 //! Collects the steps of an explanation.
 
-use overlay_api::types::{Step, StepVerdict};
+use overlay_api::types::{Explanation, Step, StepVerdict};
 
 #[derive(Debug, Default)]
-pub(super) struct Steps(Vec<Step>);
+pub(super) struct Steps {
+    taken: Vec<Step>,
+    /// The step that stops the packet unless another one does.
+    last: Option<(&'static str, String)>,
+}
 
 impl Steps {
     pub(super) fn pass(&mut self, step: &str, detail: impl Into<String>) {
@@ -21,12 +25,24 @@ impl Steps {
         false
     }
 
-    pub(super) fn into_vec(self) -> Vec<Step> {
-        self.0
+    /// The packet is refused where its way ends, so all other steps come first.
+    pub(super) fn stop_at_end(&mut self, step: &'static str, detail: impl Into<String>) {
+        self.last = Some((step, detail.into()));
+    }
+
+    /// Puts the steps into an explanation, which has the verdict of all but the last.
+    pub(super) fn finish(mut self, mut explanation: Explanation) -> Explanation {
+        if let Some((step, detail)) = self.last.take().filter(|_| explanation.arrives) {
+            explanation.arrives = self.stop(step, detail);
+        }
+        Explanation {
+            steps: self.taken,
+            ..explanation
+        }
     }
 
     fn push(&mut self, step: &str, verdict: StepVerdict, detail: impl Into<String>) {
-        self.0.push(Step {
+        self.taken.push(Step {
             step: step.to_owned(),
             verdict,
             detail: detail.into(),

@@ -45,7 +45,9 @@ impl Collector {
             .as_ref()
             .and_then(|access| consensus(access, &status));
         let (docker, problems) = (self.agent.docker.as_ref(), &self.agent.problems);
+        let checks = self.agent.verdicts.lock().clone();
         Ok(Snapshot {
+            checks,
             process: process.map_err(|error| ApiError::internal(&error))?,
             status,
             plane: self.plane(access.as_deref()).await?,

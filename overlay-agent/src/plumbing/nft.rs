@@ -108,10 +108,20 @@ fn run(arguments: &[&str], input: Option<&str>) -> Result<Output, RulesError> {
 }
 
 /// An object as people read it; `None` if nft fails.
+///
+/// The elements of named sets are left out, because a block list can have millions.
 pub(crate) fn text(object: &[&str]) -> Option<String> {
+    listing(&[&["--terse", "list"], object].concat())
+}
+
+/// The whole ruleset, with the elements of all sets.
+pub(crate) fn text_with_sets() -> Option<String> {
+    listing(&["list", "ruleset"])
+}
+
+fn listing(arguments: &[&str]) -> Option<String> {
     let output = Command::new(NFT)
-        .arg("list")
-        .args(object)
+        .args(arguments)
         .env("LC_ALL", "C")
         .output();
     let listing = output.ok().filter(|output| output.status.success())?;

@@ -23,6 +23,17 @@ pub(crate) fn read(name: &str) -> String {
     file(name)
 }
 
+/// The number of bound UDP sockets in the calling thread's namespace. That is much cheaper than their list.
+pub(crate) fn count_udp() -> Option<u32> {
+    let count = |file: &str, prefix: &str| -> Option<u32> {
+        let counts = fs::read_to_string(format!("{LISTS}/{file}")).ok()?;
+        let line = counts.lines().find_map(|line| line.strip_prefix(prefix))?;
+        line.split(' ').next()?.parse().ok()
+    };
+    // A kernel may lack IPv6.
+    Some(count("sockstat", "UDP: inuse ")? + count("sockstat6", "UDP6: inuse ").unwrap_or(0))
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ListedSocket<'a> {
     pub(crate) local: SocketAddr,

@@ -36,7 +36,7 @@ pub use self::{
 };
 use crate::{
     agent::{Agent, docker::Records, task_networks},
-    docker, doctor, metrics,
+    docker, doctor, explain, metrics,
     owner::DataPlaneError,
     plumbing::{self, boot, firewall::Firewall},
     problems::Problems,
@@ -119,12 +119,14 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
         problems,
         attaching: task_networks::Attaching::default(),
         metrics_problem: current_problem,
+        verdicts: parking_lot::Mutex::default(),
         events,
         cancel: cancel.clone(),
     });
 
     tasks.spawn("task networks", task_networks::sync(Arc::clone(&agent)));
     tasks.spawn("doctor", doctor::all_nodes::serve(Arc::clone(&agent)));
+    tasks.spawn("explain", explain::remote::serve(Arc::clone(&agent)));
     let swarm_socket = docker_socket
         .as_ref()
         .filter(|_| agent.settings.docker.is_for_swarm);
@@ -136,6 +138,7 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     if let Some(address) = agent.settings.metrics {
         let server = metrics::serve(address, Arc::clone(&agent), metrics_problem);
         tasks.spawn("metrics", server);
+        tasks.spawn("checks", metrics::refresh_checks(Arc::clone(&agent)));
     }
     let server = server::serve(listener, Arc::clone(&agent), cancel.clone());
     tasks.spawn_graceful("API server", server);

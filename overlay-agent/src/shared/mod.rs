@@ -6,8 +6,8 @@ mod directory;
 pub(crate) mod drain_counts;
 mod flow_counts;
 mod names;
+mod recent_drops;
 mod task_states;
-mod tracking_drops;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,7 +37,7 @@ pub(crate) use self::{
     names::Names,
     task_states::TaskStates,
 };
-use self::{drain_counts::DrainCounts, tracking_drops::TrackingDrops};
+use self::{drain_counts::DrainCounts, recent_drops::RecentDrops};
 use crate::{plumbing::KernelTraffic, problems::Problems};
 
 /// How long this node stops asking for spare addresses after the managers had none.
@@ -64,7 +64,7 @@ pub(crate) struct Shared {
     pub(crate) task_states: Arc<TaskStates>,
     /// Number of flows. Written by the task that sweeps them.
     pub(crate) flows: FlowCounts,
-    pub(crate) tracking: TrackingDrops,
+    pub(crate) drops: RecentDrops,
     /// How the connections of draining tasks ended.
     pub(crate) drained: DrainCounts,
     pub(crate) problems: Arc<Problems>,
@@ -155,7 +155,7 @@ impl Shared {
             probe_namespace: None,
             task_states: Arc::default(),
             flows: FlowCounts::default(),
-            tracking: TrackingDrops::default(),
+            drops: RecentDrops::default(),
             drained: DrainCounts::default(),
             problems: Arc::default(),
             failed_repairs: watch::Sender::default(),

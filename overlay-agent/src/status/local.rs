@@ -312,7 +312,7 @@ pub(crate) fn stats(shared: &Shared, counters: &Counters) -> Stats {
         names: names_count(shared),
         control: Vec::new(),
         flows_evicted: shared.flows.last().evicted,
-        conntrack_drops: (shared.transit_pools().and_then(|_| shared.tracking.look()))
+        conntrack_drops: (shared.transit_pools().and_then(|_| shared.drops.tracking()))
             .map_or(0, |drops| drops.packets),
     }
 }

@@ -1,5 +1,6 @@
 //! Describes this node and its cluster in the types of the API. Changes nothing.
 
+pub(crate) mod audits;
 mod control_counts;
 pub(crate) mod endpoints;
 pub(crate) mod limits;

@@ -9,7 +9,7 @@ mod backup;
 mod claims;
 mod contact;
 mod controller;
-mod diagnoses;
+pub(crate) mod deferred;
 mod encryption;
 pub(crate) mod flow_log;
 pub(crate) mod greeting;

@@ -1,10 +1,14 @@
-//! Asks other nodes about their policies, flows, probes, health checks and findings. Older releases do not answer.
+//! Asks other nodes about their policies, flows, probes, health checks, findings and explanations. Older releases do not answer.
 //!
 //! Questions and answers travel over the gossip, whose datagrams are small and may be lost. So an answer comes in parts,
 //! and the asking node repeats its question with the number of the first part that it lacks.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use overlay_api::{
+    ApiError,
+    types::{Check, Explain, Explanation},
+};
 use overlay_cluster::server::COMMANDS;
 use overlay_gossip::{GossipHandle, UserMessage};
 use overlay_model::{ClusterView, NodeId, Place, Role};
@@ -12,11 +16,11 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{
     sync::{Semaphore, mpsc, watch},
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tracing::debug;
 
-use super::{Plane, diagnoses::Diagnoses, flow_log, paths::Probes, policies, task_failures};
+use super::{Plane, deferred::Deferred, flow_log, paths::Probes, policies, task_failures};
 
 /// The first bytes of these messages. The encryption's begin with 1, and 0.3.0 has used 16.
 const QUESTION: u8 = 17;
@@ -32,6 +36,8 @@ const NODES_AT_ONCE: usize = 6;
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 /// Questions in a row without a new part, after which a node counts as silent.
 const ATTEMPTS: u32 = 5;
+/// Time between two questions to a node that is at work.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long an answer is kept for the rest of its parts.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
@@ -52,6 +58,8 @@ pub(crate) enum Question {
     ReceivedProbes(Vec<u64>),
     /// What its `doctor` finds for the request with this number, once that is known. Only for managers.
     Findings(u64),
+    /// The same for its `explain`.
+    Explanation(u64, Explain),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -100,7 +108,8 @@ pub(crate) struct Questions {
     gossip: GossipHandle,
     open: Mutex<BTreeMap<(NodeId, u64), mpsc::Sender<Part>>>,
     turns: Semaphore,
-    pub(crate) diagnoses: Diagnoses,
+    pub(crate) diagnoses: Arc<Deferred<(), Vec<Check>>>,
+    pub(crate) explanations: Arc<Deferred<Explain, Result<Explanation, ApiError>>>,
     pub(super) probes: Probes,
 }
 
@@ -111,7 +120,8 @@ impl Questions {
             probes,
             open: Mutex::default(),
             turns: Semaphore::new(NODES_AT_ONCE),
-            diagnoses: Diagnoses::default(),
+            diagnoses: Deferred::new(),
+            explanations: Deferred::new(),
         }
     }
 
@@ -156,6 +166,20 @@ impl Questions {
             }
         }
         None
+    }
+
+    /// The same for a question whose answer is [deferred](Deferred). It has no time limit.
+    pub(crate) async fn ask_until_done<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        question: Question,
+    ) -> Option<T> {
+        loop {
+            match self.ask::<Option<T>>(node, question.clone()).await? {
+                Some(answer) => return Some(answer),
+                None => sleep(POLL_INTERVAL).await,
+            }
+        }
     }
 
     /// Takes a message if it is a part of an answer, or passes it to [`answer`] if it is a question.
@@ -239,6 +263,10 @@ async fn written(
     (from, question): (NodeId, Question),
 ) -> Option<Vec<u8>> {
     let shared = &plane.shared;
+    let is_from_manager = view
+        .members
+        .get(&from)
+        .is_some_and(|it| it.role == Role::Manager);
     let written = match question {
         Question::Generation => serde_json::to_vec(&COMMANDS),
         Question::Subject(at) => serde_json::to_vec(&policies::subject_at(shared, at)),
@@ -253,11 +281,12 @@ async fn written(
         Question::ReceivedProbes(numbers) => {
             serde_json::to_vec(&questions.probes.arrived(&numbers)?)
         }
+        Question::Findings(_) | Question::Explanation(..) if !is_from_manager => return None,
         Question::Findings(number) => {
-            view.members
-                .get(&from)
-                .filter(|it| it.role == Role::Manager)?;
-            serde_json::to_vec(&questions.diagnoses.poll((from, number)))
+            serde_json::to_vec(&questions.diagnoses.poll((from, number), ()))
+        }
+        Question::Explanation(number, call) => {
+            serde_json::to_vec(&questions.explanations.poll((from, number), call))
         }
     };
     written.ok()

@@ -50,8 +50,9 @@ pub(super) async fn sweep_periodically(
             };
             let sweep = sweeper.sweep(&timeouts, |socket| sockets.is_open(socket));
             if state.settings.outside.enabled {
-                state.tracking.look();
+                state.drops.tracking();
             }
+            state.drops.spoofed(&state.pins);
             (sweep, sweeper)
         });
         let sweep;

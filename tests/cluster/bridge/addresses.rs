@@ -172,10 +172,14 @@ fn doctor_and_explain_name_the_option_when_the_check_has_dropped_packets() {
     ));
     assert_eq!(answerer(holder.namespace(), client.v4()), None);
 
-    let finding = finding(&swarm, "source check");
-    assert!(finding.contains("source-check=off"), "{finding}");
+    let warning = finding(&swarm, "source check");
+    assert!(warning.contains("source-check=off"), "{warning}");
     let explained = swarm[0]
         .overlay(&["explain", "holder", "client"])
         .expect("a way");
     assert!(explained.contains("source-check=off"), "{explained}");
+
+    holder.ip(&format!("address del {} dev eth0", FLOATING[0]));
+    overlay_tests::interrupt::pause(std::time::Duration::from_secs(62)).expect("a minute");
+    assert_eq!(finding(&swarm, "source check"), "");
 }

@@ -90,7 +90,19 @@ shop_db:
     };
     expect(api.namespace(), db.v4(), Port::Tcp(81), Outcome::Open);
     assert!(has_line("shop_api shop_db 81 audited"));
+    let lifted = "it enforces no network policy of service shop_api, service shop_db";
+    for command in [
+        &["network", "update", "--opt=policy=Audit", BLUE][..],
+        &["doctor"],
+    ] {
+        let said = scene.said(0, command);
+        assert!(said.contains(lifted), "{said}");
+    }
+    // The first node has neither end of this connection.
+    let graph = scene.overlay(0, &["graph", BLUE, "--format=dot"]);
+    assert!(graph.contains("color=black, label=\"icmp\""), "{graph}");
     scene.overlay(0, &["network", "update", "--opt-rm=policy", BLUE]);
+    assert!(!scene.said(0, &["doctor"]).contains(lifted));
 
     expect(api.namespace(), db.v4(), Port::Tcp(81), Outcome::Refused);
     expect(db.namespace(), api.v4(), Port::Tcp(80), Outcome::Refused);
@@ -101,11 +113,11 @@ shop_db:
 
 fn explain_names_the_rules(scene: &Scene) {
     let elsewhere = scene.said(0, &["explain", "backup", "db1"]);
-    let advice = format!(
-        "run this command on node {}, which has",
-        scene.swarm[1].name()
+    let answer = format!("node {} has answered", scene.swarm[1].name());
+    assert!(
+        elsewhere.contains(&answer) && elsewhere.contains("allowed by `backup:icmp`"),
+        "{elsewhere}"
     );
-    assert!(elsewhere.contains(&advice), "{elsewhere}");
     for (place, sender) in [(0, "api1"), (0, "shop_api"), (1, "shop_api")] {
         let explained = [":80", ":81"]
             .map(|port| scene.said(place, &["explain", sender, &format!("shop_db{port}")]));

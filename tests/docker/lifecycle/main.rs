@@ -21,6 +21,7 @@ mod release;
 mod rules;
 mod secrets;
 mod settings;
+mod silence;
 mod tasks;
 mod troubles;
 mod worker;

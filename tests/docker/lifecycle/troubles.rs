@@ -1,13 +1,15 @@
 //! Common troubles, one after the other. For each, `doctor --all-nodes` names the cause, has the right status, and is content
-//! after its own advice.
+//! after its own advice. For each that fails it, an alert fires.
 
-use overlay_tests::interrupt;
+use overlay_tests::{interrupt, promtool};
 use serde_json::Value;
 
 use self::Verdict::{Fail, Warn};
 use crate::{A, AGREED, B, CLIENTS, INTERVAL, NAMES, SERVICE, Scene};
 
 const NETWORK: &str = "docker network create --driver overlay-ebpf:latest";
+
+const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/alerts.yaml");
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Verdict {
@@ -64,11 +66,36 @@ fn await_report(scene: &Scene, what: &str, is_right: impl Fn(&Report) -> bool) {
     );
 }
 
+/// The alerts that would fire if the present metrics of both hosts lasted.
+fn alerts(scene: &Scene) -> Vec<String> {
+    let pages = [A, B].map(|place| {
+        scene
+            .0
+            .sh(place, "curl --silent --fail 127.0.0.1:9469/metrics")
+            .ok()
+    });
+    promtool::firing(ALERTS.as_ref(), &pages).expect("alerts")
+}
+
+fn await_alerts(scene: &Scene, are_expected: bool) {
+    let mut firing = Vec::new();
+    let is_met = interrupt::wait_until(AGREED, || {
+        firing = alerts(scene);
+        firing.is_empty() != are_expected
+    });
+    println!("alerts: {firing:?}");
+    assert!(is_met.expect("no interruption"));
+}
+
 fn expect(scene: &Scene, finding: Finding<'_>, follow_advice: impl FnOnce()) {
     println!("{finding:?}");
     await_report(scene, finding.1, |it| it.has(finding));
+    if finding.0 == Fail {
+        await_alerts(scene, true);
+    }
     follow_advice();
     await_report(scene, finding.2, Report::is_content);
+    await_alerts(scene, false);
 }
 
 /// A trouble that one script causes on a host, and another ends.
@@ -93,6 +120,9 @@ fn between_hosts(scene: &Scene, packets: &str, finding: Finding<'_>, meanwhile: 
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn doctor_names_each_and_is_content_after_its_advice() {
     let mut scene = Scene::installed(&NAMES[..=B]);
+    for place in [A, B] {
+        scene.sh(place, "echo 'metrics: {listen: \":9469\"}' >>/etc/overlay/agent.yaml; systemctl restart overlay-agent");
+    }
     scene.0.form_docker_swarm().expect("Docker Swarm");
     scene.sh(A, &format!("{NETWORK} --opt multicast front"));
     scene.await_nodes(A, "a:Active:Leader b:Active:");
@@ -102,6 +132,7 @@ fn doctor_names_each_and_is_content_after_its_advice() {
     );
     scene.await_success(A, "overlay service ls | grep 2/2");
     await_report(&scene, "at first", Report::is_content);
+    await_alerts(&scene, false);
 
     a_healthy_cluster_drops_nothing_and_stays_green(&scene);
     explain_names_a_server_on_loopback(&scene);
@@ -306,6 +337,14 @@ fn mistakes_on_hosts(scene: &Scene) {
             "the interface ovgw",
         ),
         &for_database("-i ovgw -j ACCEPT"),
+    );
+    let enable = "overlay-agent enable-plugin";
+    on_host(
+        scene,
+        B,
+        "docker plugin disable --force overlay-ebpf:latest",
+        (Fail, "is disabled or was removed", enable),
+        enable,
     );
     let start = "systemctl start overlay-agent";
     on_host(

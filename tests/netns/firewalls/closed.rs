@@ -55,7 +55,7 @@ fn a_closed_chain_gets_no_rule_and_the_doctor_prints_those_that_open_it() {
 }
 
 #[test]
-fn a_list_of_allowed_clients_holds_and_is_no_finding() {
+fn a_list_of_allowed_clients_holds_and_is_no_failure() {
     let scene = Scene::new().expect("a scene");
 
     scene.sh(
@@ -70,6 +70,76 @@ fn a_list_of_allowed_clients_holds_and_is_no_finding() {
         both(&scene.outside)[0]
     ));
     assert!(scene.serves_client());
+}
+
+#[test]
+fn what_is_closed_on_purpose_gets_no_rule_to_paste() {
+    let scene = Scene::new().expect("a scene");
+    for (rules, finding) in [
+        (
+            "iifname ovgw accept; udp dport 80 accept",
+            "no client reaches these published ports (8080/tcp)",
+        ),
+        (
+            "oifname ovgw accept; tcp dport 25 accept",
+            "no outside access to HTTPS servers",
+        ),
+        (
+            "iifname ovgw accept; meta l4proto . th dport { udp . 80 } accept",
+            "cannot tell what `meta l4proto . th",
+        ),
+    ] {
+        scene.sh(&format!(
+            "nft 'table inet own {{ chain f {{ type filter hook forward priority 0; policy drop; \
+             ct state established,related accept; {rules}; }}; }}'"
+        ));
+
+        let mut findings = scene.host.findings(&[]).expect("a diagnosis");
+
+        findings.retain(|it| it.contains("firewall"));
+        let [only] = &findings[..] else {
+            panic!("{findings:#?}");
+        };
+        assert!(
+            only.contains(finding) && only.contains("warn") && !only.contains("run `"),
+            "{only}"
+        );
+        scene.remove_rules().expect("removed");
+    }
+}
+
+#[test]
+fn the_recipe_for_tracing_names_the_rule() {
+    let scene = Scene::new().expect("a scene");
+    scene.sh(
+        "nft 'table inet own { set all { type inet_service; flags interval; elements = { 1-9999 }; }; \
+         chain f { type filter hook forward priority 0; oifname ovgw ct state new tcp dport @all drop; }; }'",
+    );
+    let said = scene.host.output(&["doctor"]).expect("a diagnosis");
+    let recipe = said
+        .lines()
+        .find(|line| line.contains("nft monitor trace"))
+        .expect(&said);
+    let [mark, watch, clean] = [1, 3, 5].map(|place| recipe.split('`').nth(place).expect(recipe));
+    scene.sh(mark);
+
+    let trace = thread::scope(|scope| {
+        let watching = scope.spawn(|| {
+            scene.sh(&format!(
+                "timeout 60 {watch} | grep --max-count 1 'verdict drop'"
+            ))
+        });
+        while !watching.is_finished() {
+            assert!(!scene.serves_client());
+        }
+        watching.join().expect("a trace")
+    });
+
+    assert!(
+        trace.contains("inet own f rule") && trace.contains("@all"),
+        "{trace}"
+    );
+    scene.sh(clean);
 }
 
 #[test]

@@ -253,11 +253,10 @@ fn compare_forms(backend: &str, forms: &[(&[&str], [bool; 3])]) {
             let client = both(&scene.outside)[family].to_string();
             let explained = scene.host.overlay(&["explain", &client, &port]);
             let explained = explained.unwrap_or_else(|error| format!("{error:#}"));
-            let is_readable = backend == "nft" && !rules.concat().contains("--syn");
-            let expected = if stops[0] && is_readable {
-                "in chain DOCKER-USER"
-            } else {
-                "are not checked"
+            let expected = match (backend, rules.concat().contains("--syn"), stops[0]) {
+                ("nft", true, _) => "cannot tell what",
+                ("nft", false, true) => "dropped by",
+                _ => "iptables-legacy is not checked",
             };
             assert!(explained.contains(expected), "{rules:?}: {explained}");
         }

@@ -2,6 +2,7 @@
 
 mod closed;
 mod docker_user;
+mod generated;
 
 use std::{io::Write as _, net::SocketAddr, thread, time::Duration};
 
@@ -33,8 +34,8 @@ struct Scene {
     web: Container,
     near: Guest,
     far: Guest,
-    _other: Host,
-    _underlay: Underlay,
+    other: Host,
+    underlay: Underlay,
     session: Session,
 }
 
@@ -60,8 +61,8 @@ impl Scene {
             own: a.clone(),
             outside: outside.clone(),
             host,
-            _other: other,
-            _underlay: underlay,
+            other,
+            underlay,
             session,
         })
     }

@@ -340,6 +340,12 @@ impl DenseHost {
         let printed = files::read(&self.hosts.shared("lookups"))?;
         let mut numbers = printed.split_whitespace().map_while(|it| it.parse().ok());
         let both = numbers.next().zip(numbers.next());
+        if both.is_some_and(|(_, failed)| failed > 0.0) {
+            eprintln!(
+                "all lookups, the failed ones, and their errors: {}",
+                printed.trim()
+            );
+        }
         both.map(Into::into)
             .with_context(|| format!("the lookups have failed: {printed}"))
     }

@@ -30,6 +30,7 @@ pub(super) const FEATURES: &[&str] = &[
     "allow_from_holds_at_the_nodes_port",
     "a_ban_ends_open_connections",
     "a_closed_chain_gets_no_rule",
+    "never_green_in_an_outage",
     "a_saved_ruleset_loads",
     "the_hosts_outbound_policies_apply",
     // What a bridge does.
@@ -63,6 +64,8 @@ pub(super) const FEATURES: &[&str] = &[
     "endpoints_and_virtual_ips_fill_a_network",
     "looking::",
     "metrics_count_what_passes",
+    "the_checks_of_doctor_run_by_themselves",
+    "a_manager_explains_for_a_worker",
     // The cluster.
     "three_hosts_become_one_cluster",
     "the_first_command_after_the_leader_is_unplugged",
@@ -86,6 +89,7 @@ pub(super) const FEATURES: &[&str] = &[
     "names_of_services_outlive_the_agent",
     "are_left_to_dockerd",
     "name_a_full_ingress_network",
+    "is_ignored_in_silence",
     "host_binding_holds",
     "leaves_the_port_of_a_removed_container",
     "a_purge_undoes_them",

@@ -4,7 +4,7 @@ use overlay_model::chain;
 use serde::{Deserialize, Serialize};
 
 /// The class of an error, which determines the HTTP status.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub enum ErrorKind {
     BadRequest,
     NotFound,
@@ -41,7 +41,7 @@ impl ErrorKind {
 }
 
 /// An error response.
-#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize, thiserror::Error)]
 #[error("{error}")]
 pub struct ApiError {
     pub kind: ErrorKind,

@@ -7,7 +7,7 @@ use super::ApiError;
 use crate::advice::{check_log, restart_agent};
 
 pub fn not_in_swarm() -> ApiError {
-    ApiError::conflict("This node is not part of a swarm")
+    ApiError::conflict("This node is not part of a cluster of this driver")
         .with_help("run `overlay status` to see how this node can join one")
 }
 

@@ -131,10 +131,20 @@ pub(super) struct Term<T: 'static> {
     value: String,
 }
 
+impl<T> Term<T> {
+    /// The key's main name, and the value.
+    pub(super) fn parts(&self) -> (&str, &str) {
+        (
+            self.key.names.first().copied().unwrap_or_default(),
+            &self.value,
+        )
+    }
+}
+
 impl<T> fmt::Display for Term<T> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = self.key.names.first().copied().unwrap_or_default();
-        write!(formatter, "{name}={}", self.value)
+        let (name, value) = self.parts();
+        write!(formatter, "{name}={value}")
     }
 }
 

@@ -4,6 +4,7 @@
 mod answer;
 mod arguments;
 mod attach_options;
+mod completion;
 mod consent;
 mod execute;
 mod failure;

@@ -1,6 +1,6 @@
 //! Where the agent serves metrics.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use super::{
     datapath::port_at,
@@ -16,7 +16,13 @@ pub(super) fn check(listen: Option<&str>) -> Result<Option<SocketAddr>, ValueErr
     };
     let address = text.parse().map(|address| SocketAddr::new(address, PORT));
     let address = address.or_else(|_no_address| text.parse());
-    let address = address.ok().filter(|address| !address.ip().is_multicast());
+    // As for Prometheus and Docker, `:9469` needs no address.
+    let port = text.strip_prefix(':').and_then(|port| port.parse().ok());
+    let everywhere = port.map(|port| SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port));
+    let address = address
+        .ok()
+        .or(everywhere)
+        .filter(|address| !address.ip().is_multicast());
     let address = address.ok_or_else(|| {
         Problem::NotASocketAddress {
             text: text.to_owned(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use overlay_api::types::{Stats, Status, Traffic};
+use overlay_api::types::{CheckVerdict, Stats, Status, Traffic};
 use overlay_model::TaskState;
 
 use super::service_totals::ServiceVolumes;
@@ -23,6 +23,8 @@ pub struct Snapshot {
     pub docker_problems: Vec<(&'static str, u64)>,
     /// The number of all problems, by kind.
     pub problems: Vec<(&'static str, u64)>,
+    /// The name and the verdict of each local check of `overlay doctor`. Empty until they have run.
+    pub checks: Vec<(String, CheckVerdict)>,
 }
 
 /// The data plane.

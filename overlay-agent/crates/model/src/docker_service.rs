@@ -130,6 +130,10 @@ impl ClusterService {
     /// The label with the tasks that Docker's managers have decided to end and that still run, separated by commas.
     pub const ENDING: &str = "overlay.docker.ending";
 
+    /// The label with the options that Docker's labels have set, separated by commas. They return to their defaults when those
+    /// labels go; options that were set with `overlay service update` stay.
+    pub const LABELLED: &str = "overlay.docker.options";
+
     /// The labels that change when tasks start or end.
     pub const OF_TASKS: [&str; 4] = [Self::ENDING, Self::IDLE, Self::MOVING, Self::YIELDED];
 

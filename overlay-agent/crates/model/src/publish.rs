@@ -8,7 +8,7 @@
 //! | `53:53/udp` | a protocol other than TCP |
 //! | `8000-8010:80-90` | eleven ports, one by one |
 //! | `10000-20000:10000-20000/udp` | the same for a long range, which is one request |
-//! | `8080:80,from=10.0.0.0/8` | only for these clients; repeat `from` for more |
+//! | `8080:80,from=10.0.0.0/8` | only for these clients; list more after further commas |
 //! | `published=8080,target=80,protocol=tcp,mode=host` | the long syntax |
 
 use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
@@ -47,6 +47,46 @@ pub fn several(texts: &[String], mode: PublishMode) -> Result<Vec<PortSpec>, Str
     Ok(ports)
 }
 
+/// Splits a list such as `80:80, 443:443,from=10.0.0.0/8` into values of `--publish`. A comma also comes before each option.
+pub fn split_list(list: &str) -> Result<Vec<String>, String> {
+    // The rest may have been a restriction, in a variable that is not set.
+    if list.trim_end().ends_with(',') {
+        return Err("it ends with a comma".to_owned());
+    }
+    let mut values: Vec<String> = Vec::new();
+    for word in list.split_whitespace() {
+        let mut parts = word.split(',').filter(|part| !part.is_empty());
+        let Some(first) = parts.next() else { continue };
+        if is_from(first) && !word.contains("target=") {
+            return Err(format!(
+                "`{word}` belongs to no port; remove the space before it"
+            ));
+        }
+        let mut value = first.to_owned();
+        let mut follows_bare_port = false;
+        for part in parts {
+            if part.contains('=') && follows_bare_port {
+                return Err(format!(
+                    "in `{word}`, `{part}` may be meant for one port or for all; separate the ports with spaces"
+                ));
+            } else if part.contains('=') || clients(part).is_ok() {
+                value = format!("{value},{part}");
+            } else {
+                follows_bare_port = !value.contains('=');
+                values.push(std::mem::replace(&mut value, part.to_owned()));
+            }
+        }
+        values.push(value);
+    }
+    Ok(values)
+}
+
+fn is_from(option: &str) -> bool {
+    option
+        .split_once('=')
+        .is_some_and(|(key, _)| key.trim().eq_ignore_ascii_case("from"))
+}
+
 /// The first port that both publish.
 fn collision(one: &PortSpec, other: &PortSpec) -> Option<u16> {
     let (one_port, other_port) = (one.published?, other.published?);
@@ -61,7 +101,8 @@ fn restricted(ports: &str, options: &str, mode: PublishMode) -> Result<Vec<PortS
     let mut from = BTreeSet::new();
     for option in options.split(',') {
         match option.split_once('=') {
-            Some((key, value)) if key.trim() == "from" => from.insert(clients(value)?),
+            Some((_, value)) if is_from(option) => from.insert(clients(value)?),
+            None if !from.is_empty() => from.insert(clients(option)?),
             _ => {
                 return Err(format!(
                     "unknown option `{option}`: the short syntax only supports from=10.0.0.0/8; use the long \
@@ -157,10 +198,14 @@ fn long(text: &str, default: PublishMode) -> Result<Vec<PortSpec>, String> {
     };
     let (mut published, mut target) = (None, None);
     for pair in text.split(',') {
+        if let (Ok(more), false) = (clients(pair), spec.from.is_empty()) {
+            spec.from.insert(more);
+            continue;
+        }
         let (key, value) = pair.split_once('=').ok_or_else(|| {
             format!("invalid field `{pair}`: expected a key=value pair such as target=80")
         })?;
-        match key.trim() {
+        match &*key.trim().to_ascii_lowercase() {
             "target" => target = Some(range(value)?),
             "published" => published = open_range(value)?,
             "protocol" => spec.protocol = protocol(value)?,
@@ -302,6 +347,43 @@ mod tests {
             ("target=53,protocol=udp,published=5353", "- 5353 53 udp"),
         ] {
             assert_eq!(parsed(text), [expected], "{text}");
+        }
+    }
+
+    #[test]
+    fn a_list_takes_commas_unless_a_restriction_is_ambiguous() {
+        for (list, expected) in [
+            (
+                "80:80,443:443, 53:53/udp",
+                &["80:80", "443:443", "53:53/udp"][..],
+            ),
+            (
+                "80:80, 81:81,from=10.0.0.0/8",
+                &["80:80", "81:81,from=10.0.0.0/8"],
+            ),
+            (
+                "80:80,From=10.0.0.0/8,fd00::1,81:81",
+                &["80:80,From=10.0.0.0/8,fd00::1", "81:81"],
+            ),
+            (
+                "published=80,target=80, 81:81",
+                &["published=80,target=80", "81:81"],
+            ),
+        ] {
+            assert_eq!(split_list(list).unwrap(), expected);
+        }
+        for (list, cause) in [
+            ("80:80,81:81,from=10.0.0.0/8", "for one port or for all"),
+            ("80:80, from=10.0.0.0/8", "belongs to no port"),
+            ("80:80, ", "ends with a comma"),
+        ] {
+            assert!(split_list(list).unwrap_err().contains(cause), "{list}");
+        }
+        for text in [
+            "80:80,From=10.0.0.0/8,fd00::1",
+            "Published=80,target=80,from=10.0.0.0/8,fd00::1",
+        ] {
+            assert_eq!(parsed(text), ["- 80 80 tcp 10.0.0.0/8 fd00::1/128"]);
         }
     }
 

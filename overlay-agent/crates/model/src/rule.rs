@@ -1,4 +1,5 @@
-//! The grammar of `allow-from` and `allow-to`: rules of the form `PEER[:PORTS]`, separated by white space.
+//! The grammar of `allow-from` and `allow-to`: rules of the form `PEER[:PORTS]`, separated by white space or commas. Keywords may
+//! have any case.
 
 use std::{fmt, net::IpAddr, str::FromStr};
 
@@ -57,16 +58,55 @@ pub fn parse(list: &str) -> Result<Vec<Rule>, String> {
     if list.len() > MAX_LENGTH {
         return Err(format!("the list is longer than {MAX_LENGTH} bytes"));
     }
-    let words: Vec<&str> = list.split_whitespace().collect();
+    let words = words(list)?;
     match words[..] {
         [] => Err(format!("the list is empty; use `{NONE}` to allow nothing")),
-        [NONE] => Ok(Vec::new()),
+        [word] if word.eq_ignore_ascii_case(NONE) => Ok(Vec::new()),
         _ if words.len() > MAX_RULES => Err(format!(
             "the list has {} rules, and the limit is {MAX_RULES}",
             words.len()
         )),
         _ => words.into_iter().map(str::parse).collect(),
     }
+}
+
+/// The rules of a list as typed. In `db:80,443` and `db:80,icmp`, the second word may be meant as a port.
+fn words(list: &str) -> Result<Vec<&str>, String> {
+    let mut words: Vec<&str> = Vec::new();
+    for part in list.split(',') {
+        let (before, first) = (words.last(), part.split_whitespace().next());
+        if let Some(((peer, _), ports)) = before.and_then(|it| it.rsplit_once(':')).zip(first)
+            && before.is_some_and(|it| read(it).is_ok_and(|rule| rule.ports != Ports::All))
+            && ports.parse::<Ports>().is_ok()
+        {
+            return Err(format!(
+                "`{ports}` after a comma is ambiguous: each port needs a rule of its own, such as `{peer}:{ports}`"
+            ));
+        }
+        words.extend(part.split_whitespace());
+    }
+    Ok(words)
+}
+
+/// The keywords in a list that are not in lower case. Releases before 0.6.0 took them for names.
+pub fn capitalised_keywords(list: &str) -> impl Iterator<Item = &str> {
+    let words = words(list).unwrap_or_default().into_iter();
+    let peers = words.map(|word| word.split_once(':').map_or(word, |(peer, _)| peer));
+    peers.filter(|peer| {
+        let is_keyword = keyword(peer).is_some() || peer.eq_ignore_ascii_case(NONE);
+        is_keyword && peer.contains(char::is_uppercase)
+    })
+}
+
+fn keyword(text: &str) -> Option<Peer> {
+    Some(match &*text.to_ascii_lowercase() {
+        "stack" => Peer::Stack(None),
+        "host" => Peer::Host,
+        "private" => Peer::Private,
+        "internet" => Peer::Internet,
+        "any" => Peer::Any,
+        _ => return None,
+    })
 }
 
 impl FromStr for Rule {
@@ -82,7 +122,7 @@ impl FromStr for Rule {
 
 fn read(text: &str) -> Result<Rule, String> {
     if text.contains([',', ';']) {
-        return Err("separate rules with spaces".to_owned());
+        return Err("separate rules with spaces or commas".to_owned());
     }
     let (peer, ports) = if let Some(rest) = text.strip_prefix('[') {
         let (address, rest) = rest.split_once(']').ok_or("missing `]`")?;
@@ -125,18 +165,16 @@ impl FromStr for Peer {
         if let Some(addresses) = addresses(text) {
             return addresses;
         }
-        Ok(match text {
-            "stack" => Self::Stack(None),
-            "host" => Self::Host,
-            "private" => Self::Private,
-            "internet" => Self::Internet,
-            "any" => Self::Any,
-            NONE => return Err(format!("`{NONE}` must stand alone")),
-            _ => match text.strip_prefix("stack=") {
-                Some(stack) => Self::Stack(Some(name(stack)?)),
-                None => Self::Name(name(text)?),
-            },
-        })
+        if let Some(peer) = keyword(text) {
+            return Ok(peer);
+        }
+        match text.split_once('=') {
+            Some((key, stack)) if key.eq_ignore_ascii_case("stack") => {
+                Ok(Self::Stack(Some(name(stack)?)))
+            }
+            _ if text.eq_ignore_ascii_case(NONE) => Err(format!("`{NONE}` must stand alone")),
+            _ => name(text).map(Self::Name),
+        }
     }
 }
 
@@ -161,6 +199,7 @@ impl FromStr for Ports {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        let text = &*text.to_ascii_lowercase();
         let (numbers, protocol) = match text.split_once('/') {
             None if text == "icmp" => return Ok(Self::Icmp),
             None if text == "all" => return Ok(Self::All),
@@ -272,11 +311,29 @@ mod tests {
     }
 
     #[test]
+    fn commas_separate_rules_and_keywords_have_any_case() {
+        let typed = "api:6379, Worker:80/TCP,fd00::1,icmp Internet:ICMP,\nSTACK=shop, Host:All,";
+
+        let plain = "api:6379 Worker:80 fd00::1 icmp internet:icmp stack=shop host";
+        assert_eq!(parse(typed).unwrap(), parse(plain).unwrap());
+        assert_eq!(parse("None"), Ok(Vec::new()));
+        assert_eq!(
+            capitalised_keywords(typed).collect::<Vec<_>>(),
+            ["Internet", "Host"]
+        );
+    }
+
+    #[test]
     fn mistakes_are_named() {
         for (list, problem) in [
             ("", "empty"),
             ("api none", "alone"),
-            ("api,db", "spaces"),
+            ("api;db", "spaces or commas"),
+            (" , ", "empty"),
+            ("db:80,443", "such as `db:443`"),
+            ("db:80, 53/udp", "ambiguous"),
+            ("[fd00::1]:80,ICMP", "`[fd00::1]:ICMP`"),
+            ("api, NONE", "alone"),
             ("example.com:443", "domain"),
             ("10.0.0:80", "expected a service"),
             ("80", "expected a service"),

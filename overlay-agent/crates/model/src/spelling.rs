@@ -1,4 +1,4 @@
-//! What a misspelt option, or key or peer of a rule, was meant to be.
+//! What a misspelt option or label, or key or peer of a rule, was meant to be.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +29,19 @@ const PEERS: [(&str, &[&str]); 6] = [
     ("stack", &["project"]),
 ];
 
+/// All labels that users put on services and containers.
+pub const LABELS: [&str; 9] = [
+    Direction::From.label(),
+    Direction::To.label(),
+    "overlay.publish",
+    "overlay.service",
+    "overlay.balance",
+    "overlay.vip",
+    "overlay.drain",
+    "overlay.dsr",
+    "overlay.source-check",
+];
+
 /// Gives a network's rules the keys of options if they have those of labels, among its options or its labels.
 pub fn adopt_labels(options: &mut BTreeMap<String, String>, labels: &mut BTreeMap<String, String>) {
     for direction in Direction::BOTH {
@@ -44,10 +57,6 @@ pub fn adopt_labels(options: &mut BTreeMap<String, String>, labels: &mut BTreeMa
 
 /// The list that a key looks like, with or without the prefix of labels.
 pub fn likely_key(key: &str) -> Option<Direction> {
-    let letters = |text: &str| {
-        text.to_ascii_lowercase()
-            .replace(|c: char| !c.is_ascii_alphanumeric(), "")
-    };
     let key = letters(key);
     let is_like = |direction: &Direction| {
         [direction.key(), direction.label()]
@@ -55,6 +64,21 @@ pub fn likely_key(key: &str) -> Option<Direction> {
             .any(|it| is_near(&key, &letters(it)))
     };
     Direction::BOTH.into_iter().find(is_like)
+}
+
+/// The label among [`LABELS`] that a key is, or looks like. People also try the driver's name as the prefix.
+pub fn likely_label(key: &str) -> Option<&'static str> {
+    let typed = letters(key).replace("ebpf", "");
+    let near = LABELS
+        .into_iter()
+        .filter(|label| is_near(&typed, &letters(label)));
+    near.min_by_key(|label| osa_distance(&typed, &letters(label)))
+        .or_else(|| likely_key(key).map(Direction::label))
+}
+
+fn letters(text: &str) -> String {
+    text.to_ascii_lowercase()
+        .replace(|c: char| !c.is_ascii_alphanumeric(), "")
 }
 
 /// The option that a name looks like. Only what follows the last dot counts.
@@ -79,10 +103,16 @@ pub fn likely_peer<'a>(name: &str, services: impl IntoIterator<Item = &'a str>) 
     let by_meaning = PEERS
         .iter()
         .find(|(word, others)| *word == name || others.contains(&name.as_str()));
-    let mut words = PEERS.iter().map(|(word, _)| *word).chain(services);
+    let words = PEERS.iter().map(|(word, _)| *word).chain(services);
     by_meaning
         .map(|(word, _)| *word)
-        .or_else(|| words.find(|word| is_near(&name, word)))
+        .or_else(|| likely_word(&name, words))
+}
+
+/// The one of these words that a text looks like.
+pub fn likely_word<'a>(typed: &str, words: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let typed = typed.to_ascii_lowercase();
+    words.into_iter().find(|word| is_near(&typed, word))
 }
 
 /// Short words have too many neighbours, so only swapped letters count there. Names that differ in a number belong to a series.
@@ -117,6 +147,18 @@ mod tests {
         assert_eq!(likely_key("allow-form"), Some(Direction::From));
         for key in ["com.example.allow-to", "allow", "encrypted"] {
             assert_eq!(likely_key(key), None, "{key}");
+        }
+        for (key, label) in [
+            ("overlay-publish", Some("overlay.publish")),
+            ("Overlay.Publish", Some("overlay.publish")),
+            ("ovelay.vip", Some("overlay.vip")),
+            ("overlay-ebpf.allow-from", Some("overlay.allow-from")),
+            ("allow-to", Some("overlay.allow-to")),
+            ("publish", None),
+            ("overlay.owner", None),
+            ("com.docker.compose.service", None),
+        ] {
+            assert_eq!(likely_label(key), label, "{key}");
         }
         assert_eq!(likely_peer("wbe", ["web"]), Some("web"));
         assert_eq!(likely_peer("app", ["api"]), None);

@@ -22,7 +22,7 @@ use super::{SWARM_SERVICE, images};
 use crate::{
     docker::{
         driver::{DockerDriver, Scope},
-        labels::misspelt_rules,
+        labels::misspelt,
         service_id,
     },
     problems::Problem,
@@ -161,7 +161,7 @@ pub(super) async fn read(
     if labels.contains_key(SWARM_SERVICE) {
         return Ok(Default::default());
     }
-    let (mut labels, mut problems) = (labels.clone(), misspelt_rules(labels));
+    let (mut labels, mut problems) = (labels.clone(), misspelt(labels));
     let has_any = policy::is_in_labels(&labels) || labels.contains_key(COMPOSE_CONFIGURATION);
     if !has_any {
         return Ok((EndpointPolicy::default(), problems));

@@ -1,244 +1,489 @@
-//! Finds forward chains that stop containers or all their clients, and writes the rules that would let them pass.
+//! Finds rules that stop containers or their clients, and writes the rules that would let them pass.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
 use overlay_api::types::Check;
-use overlay_datapath::control::Table;
 use overlay_kernel::netlink::Socket;
-use overlay_model::{TransitPools, transit_address};
+use overlay_model::{
+    DirectPath, HostGateway, HostPort, PortKey, Protocol, TransitPools, is_link_local,
+    transit_address,
+};
 
 use super::{
-    ANY_PORT, FORWARDED, NAME, anywhere, disguised,
-    evaluate::{Dropped, Packet, dropped},
+    ANY_PORT, NAME, anywhere,
+    doubts::Doubts,
+    evaluate::{Rule, Rules, Verdict},
+    packet::{Packet, Path},
 };
 use crate::{
-    doctor::{fail, finding, warn},
+    doctor::{fail, finding, some_of, warn},
     plumbing::{
         GATEWAY_NAME,
         boot::has_data_plane,
+        docker_gateway,
+        docker_ranges::bridge,
         firewall::{DOCKER_USER, Firewall, Opening, listing::Ruleset, nft_command},
-        front, interface_name,
+        front, interface_name, is_our_name,
+        routes::everywhere,
     },
     shared::Shared,
 };
 
-struct Blockage {
-    impact: &'static str,
-    rule: Dropped,
-    /// What ends it.
-    command: String,
+/// The most published ports that are tried one by one in a family, and the most devices at which clients are tried.
+const MAX_PORTS: usize = 64;
+const MAX_DEVICES: usize = 8;
+
+/// The port of the server that a container asks.
+const HTTPS: u16 = 443;
+
+/// How the host reaches the internet in one family.
+struct Uplink {
+    device: String,
+    /// The host's address there; unspecified if it is not known.
+    address: IpAddr,
+}
+
+/// A kind of traffic that the host must forward.
+struct Traffic<'a> {
+    /// A noun in the plural.
+    name: &'static str,
+    /// What is broken if all of it is dropped, and if only some is.
+    impacts: [&'static str; 2],
+    /// If one of these passes, then some of the traffic does.
+    all: Vec<Packet<'a>>,
+    /// The usual case.
+    example: Packet<'a>,
+}
+
+impl Uplink {
+    fn find(is_ipv4: bool, underlay: Option<&str>) -> Self {
+        let route = Socket::open()
+            .and_then(|mut it| it.lookup(anywhere(is_ipv4), None))
+            .ok();
+        let device = route.as_ref().map(|route| interface_name(route.ifindex));
+        Self {
+            device: device.or(underlay.map(str::to_owned)).unwrap_or_default(),
+            address: route
+                .and_then(|it| it.preferred_source)
+                .unwrap_or(any(is_ipv4)),
+        }
+    }
+}
+
+fn any(is_ipv4: bool) -> IpAddr {
+    everywhere(anywhere(is_ipv4)).addr()
 }
 
 /// `underlay` is the device that leads to the other nodes.
 pub(super) fn checks(
     shared: &Shared,
-    ruleset: &Ruleset,
-    firewall: &Firewall,
+    rules: &Rules<'_>,
     underlay: Option<&str>,
+    doubts: &mut Doubts,
 ) -> Vec<Check> {
     let Some(pools) = shared.transit_pools() else {
         return Vec::new();
     };
-    let (has_ports, has_ipv6) = {
+    let (ports, paths, has_ipv6, gateway) = {
         let summary = shared.summary();
-        let has = |table| summary.entries.get(&table).is_some_and(|count| *count > 0);
         (
-            has(Table::Port) || has(Table::PortRange),
+            summary.ports.clone(),
+            summary.port_paths,
             summary.forwards_ipv6,
+            summary.host_gateway,
         )
     };
+    let (devices, is_egress_ours) = (outer_devices(), !shared.leaves_egress_to_docker());
     let mut checks = Vec::new();
     for pool in pools
         .iter()
         .filter(|pool| has_ipv6 || pool.addr().is_ipv4())
     {
-        for Blockage {
-            impact,
-            rule,
-            command,
-        } in blockages(ruleset, (pool, pools), underlay, has_ports)
-        {
-            // These bans are meant for containers.
-            let is_intended = rule.chain == DOCKER_USER;
-            let check = finding(
-                !is_intended,
-                NAME,
-                format!("{impact}: packets are dropped by {rule}"),
-                remedy(&[command]),
+        let is_ipv4 = pool.addr().is_ipv4();
+        let uplink = Uplink::find(is_ipv4, underlay);
+        let mut senders = Vec::from_iter(
+            transit_address(pool, 1)
+                .filter(|_| is_egress_ours)
+                .map(|it| (it, GATEWAY_NAME)),
+        );
+        if is_ipv4 && gateway == Some(HostGateway::Docker) {
+            senders.extend(docker_task().map(|it| (it, docker_gateway::NAME)));
+        }
+        for sender in senders {
+            let both = egress(sender, pools, &uplink, &devices);
+            checks.extend(
+                both.iter()
+                    .filter_map(|traffic| judge(rules, traffic, doubts)),
             );
-            // A chain of the family `inet` stops both.
-            if !checks.contains(&check) {
-                checks.push(check);
-            }
+        }
+        let ports = ports
+            .iter()
+            .filter(|(key, _)| key.address.is_ipv4() == is_ipv4 && !key.address.is_loopback());
+        let ports: Vec<_> = ports.take(MAX_PORTS).collect();
+        if !ports.is_empty() && paths[usize::from(!is_ipv4)].direct() != DirectPath::All {
+            checks.extend(published(rules, &ports, (pools, &uplink, &devices), doubts));
         }
     }
-    checks.extend(
-        firewall
-            .legacy_openings()
-            .map(|Opening { chain, commands }| {
-                let detail =
-                    format!("{chain} drops what it does not know, and lacks a rule for packets from or to {GATEWAY_NAME}");
-                fail(NAME, detail, remedy(&commands))
-            }),
-    );
-    checks.extend(
-        firewall
-            .former_openings()
-            .map(|Opening { chain, commands }| {
-                let detail = format!(
-                    "{chain} has rules that release 0.4.0 has added, which open all published ports"
-                );
-                warn(
-                    NAME,
-                    detail,
-                    format!(
-                        "delete the rules with the comment `overlay`; {}",
-                        remedy(&commands)
-                    ),
-                )
-            }),
-    );
     checks
 }
 
-/// The commands that a host needs whose forward chains have not seen containers so far.
+/// The closed chains that nft does not list, and those that an earlier release has opened.
+pub(super) fn openings(firewall: &Firewall) -> impl Iterator<Item = Check> {
+    let closed = firewall.legacy_openings().map(|Opening { chain, commands }| {
+        let detail = format!("{chain} drops what it does not know, and lacks a rule for packets from or to {GATEWAY_NAME}");
+        fail(NAME, detail, remedy(&commands))
+    });
+    let opened = firewall
+        .former_openings()
+        .map(|Opening { chain, commands }| {
+            warn(
+                NAME,
+                format!(
+                    "{chain} has rules that release 0.4.0 has added, which open all published ports"
+                ),
+                format!(
+                    "delete the rules with the comment `overlay`; {}",
+                    remedy(&commands)
+                ),
+            )
+        });
+    closed.chain(opened)
+}
+
+/// The address of a container on Docker's gateway: the first one, behind those of the host and the routing mesh.
+pub(super) fn docker_task() -> Option<IpAddr> {
+    let host = bridge(&mut Socket::open().ok()?, docker_gateway::NAME).ok()??;
+    host.hosts().nth(2)
+}
+
+/// The devices behind which there may be clients and servers: NICs, VPNs and the like.
+fn outer_devices() -> Vec<String> {
+    let addresses = Socket::open()
+        .and_then(|mut it| it.all_addresses())
+        .unwrap_or_default();
+    let addresses = addresses
+        .iter()
+        .filter(|it| !it.address.is_loopback() && !is_link_local(it.address));
+    let indices: BTreeSet<u32> = addresses.map(|it| it.ifindex).collect();
+    let is_outer = |name: &String| {
+        name != "lo"
+            && !is_our_name(name)
+            && !name.starts_with("docker")
+            && !name.starts_with("br-")
+    };
+    indices
+        .into_iter()
+        .map(interface_name)
+        .filter(is_outer)
+        .take(MAX_DEVICES)
+        .collect()
+}
+
+/// The uplink first.
+fn with_uplink<'a>(
+    uplink: &'a Uplink,
+    devices: &'a [String],
+) -> impl Iterator<Item = &'a str> + Clone {
+    let others = devices.iter().filter(|it| **it != uplink.device);
+    [&uplink.device]
+        .into_iter()
+        .chain(others)
+        .map(String::as_str)
+}
+
+fn with_both_protocols(packet: Packet<'_>) -> [Packet<'_>; 2] {
+    ["tcp", "udp"].map(|protocol| Packet { protocol, ..packet })
+}
+
+/// The requests of a container that has this address behind this gateway, and their replies.
+fn egress<'a>(
+    (container, gateway): (IpAddr, &'a str),
+    pools: TransitPools,
+    uplink: &'a Uplink,
+    devices: &'a [String],
+) -> [Traffic<'a>; 2] {
+    let (is_ipv4, has_alias) = (container.is_ipv4(), pools.need_alias());
+    let request = |server, device| Packet {
+        has_alias,
+        ..Packet::new(container, server, Path::Forward(gateway, device))
+    };
+    let reply = |server, device| Packet {
+        port: Some(ANY_PORT),
+        is_established: true,
+        original: Some((uplink.address, Some(ANY_PORT))),
+        has_alias,
+        ..Packet::new(server, container, Path::Forward(device, gateway))
+    };
+    let devices = with_uplink(uplink, devices);
+    [
+        Traffic {
+            name: "connections from containers to the outside",
+            impacts: [
+                "containers have no outside access",
+                "containers have no outside access to HTTPS servers on the internet, for example",
+            ],
+            all: devices
+                .clone()
+                .flat_map(|it| with_both_protocols(request(any(is_ipv4), it)))
+                .collect(),
+            example: Packet {
+                port: Some(HTTPS),
+                ..request(anywhere(is_ipv4), &uplink.device)
+            },
+        },
+        Traffic {
+            name: "replies from the outside to containers",
+            impacts: [
+                "containers get no replies from the outside",
+                "containers get no replies from the internet",
+            ],
+            all: devices
+                .flat_map(|it| with_both_protocols(reply(any(is_ipv4), it)))
+                .collect(),
+            example: reply(anywhere(is_ipv4), &uplink.device),
+        },
+    ]
+}
+
+/// The requests of clients to any port of the routing mesh, and their replies.
+fn ingress<'a>(pools: TransitPools, uplink: &'a Uplink, devices: &'a [String]) -> [Traffic<'a>; 2] {
+    let (is_ipv4, has_alias) = (uplink.address.is_ipv4(), pools.need_alias());
+    let mesh = front(pools, is_ipv4);
+    let request = |client, device| Packet {
+        original: Some((uplink.address, None)),
+        has_alias,
+        ..Packet::new(client, mesh, Path::Forward(device, GATEWAY_NAME))
+    };
+    let reply = |client, device| Packet {
+        port: Some(ANY_PORT),
+        is_established: true,
+        has_alias,
+        ..Packet::new(mesh, client, Path::Forward(GATEWAY_NAME, device))
+    };
+    let devices = with_uplink(uplink, devices);
+    [
+        Traffic {
+            name: "connections to published ports",
+            impacts: [
+                "no client reaches a published port",
+                "published ports are only open to some clients",
+            ],
+            all: devices
+                .clone()
+                .flat_map(|it| with_both_protocols(request(any(is_ipv4), it)))
+                .collect(),
+            example: request(anywhere(is_ipv4), &uplink.device),
+        },
+        Traffic {
+            name: "replies from published ports",
+            impacts: [
+                "the clients of published ports get no replies",
+                "only some clients of published ports get replies",
+            ],
+            all: devices
+                .flat_map(|it| with_both_protocols(reply(any(is_ipv4), it)))
+                .collect(),
+            example: reply(anywhere(is_ipv4), &uplink.device),
+        },
+    ]
+}
+
+/// Fails if all of the traffic is dropped, and warns if the usual case is.
+fn judge(rules: &Rules<'_>, traffic: &Traffic<'_>, doubts: &mut Doubts) -> Option<Check> {
+    let Traffic {
+        name,
+        impacts,
+        all,
+        example,
+    } = traffic;
+    let rule = doubts.dropping(rules.verdict(example), name, example)?;
+    let Verdict::Dropped(last) = rules.best(all.iter().copied()) else {
+        return Some(limited(impacts[1], &rule));
+    };
+    // A rule that opens the way before a chosen drop would also skip the rules behind it.
+    let advice = if last.is_catch_all() && last.hook == "forward" {
+        remedy(&[command(example, &last, true)])
+    } else {
+        "delete that rule, or make an exception for this traffic".to_owned()
+    };
+    // These bans are meant for containers.
+    let is_intended = last.chain.starts_with("DOCKER");
+    Some(finding(
+        !is_intended,
+        NAME,
+        dropped(impacts[0], &last),
+        advice,
+    ))
+}
+
+fn dropped(impact: &str, rule: &Rule) -> String {
+    format!("{impact}: packets are dropped by {rule}")
+}
+
+/// Somebody has chosen what may pass, so there is no rule to paste.
+fn limited(impact: &str, rule: &Rule) -> Check {
+    warn(
+        NAME,
+        dropped(impact, rule),
+        "if that is not intended, allow the missing traffic before that rule",
+    )
+}
+
+/// The findings for the published ports of one family.
+fn published(
+    rules: &Rules<'_>,
+    ports: &[(&PortKey, &Option<HostPort>)],
+    (pools, uplink, devices): (TransitPools, &Uplink, &[String]),
+    doubts: &mut Doubts,
+) -> Vec<Check> {
+    let [requests, replies] = ingress(pools, uplink, devices);
+    let mut checks = Vec::from_iter(judge(rules, &replies, doubts));
+    let (mut closed, mut restricted) = (Vec::new(), None);
+    for (key, host_port) in ports {
+        let protocol = key.protocol.to_string();
+        let task = host_port
+            .as_ref()
+            .filter(|_| key.protocol != Protocol::Sctp);
+        let task = task.and_then(|it| Some((*it.tasks.first()?, it.target)));
+        let (destination, port) = task.unwrap_or((requests.example.destination, key.port));
+        let address = if key.address.is_unspecified() {
+            uplink.address
+        } else {
+            key.address
+        };
+        let at_port = |packet: &Packet<'_>| {
+            rules.verdict(&Packet {
+                destination,
+                protocol: &protocol,
+                port: Some(port),
+                original: Some((address, Some(key.port))),
+                ..*packet
+            })
+        };
+        let traced = Packet {
+            protocol: &protocol,
+            original: Some((address, Some(key.port))),
+            ..requests.example
+        };
+        let Some(rule) = doubts.dropping(at_port(&requests.example), requests.name, &traced) else {
+            continue;
+        };
+        match requests.all.iter().map(at_port).reduce(Verdict::or) {
+            Some(Verdict::Dropped(rule)) => closed.push((format!("{}/{protocol}", key.port), rule)),
+            Some(_) | None => restricted = restricted.or(Some(rule)),
+        }
+    }
+    if closed.len() == ports.len()
+        && matches!(
+            rules.best(requests.all.iter().copied()),
+            Verdict::Dropped(_)
+        )
+    {
+        checks.extend(judge(rules, &requests, doubts));
+    } else if let Some((_, rule)) = closed.first() {
+        let names: Vec<String> = closed.iter().map(|(name, _)| name.clone()).collect();
+        checks.push(finding(
+            closed.len() == ports.len()
+                && ports.len() < MAX_PORTS
+                && !rule.chain.starts_with("DOCKER"),
+            NAME,
+            dropped(
+                &format!(
+                    "no client reaches these published ports ({})",
+                    some_of(&names)
+                ),
+                rule,
+            ),
+            "allow the ports that are meant to be open before that rule",
+        ));
+    }
+    checks.extend(restricted.map(|rule| limited(requests.impacts[1], &rule)));
+    checks
+}
+
+/// The commands that a host needs whose forward chains have not seen containers so far. They open what was open until then.
 pub(super) fn first_openings(ruleset: &Ruleset, pools: &[IpNet]) -> Vec<String> {
     let mut own = ruleset.clone();
     own.chains.retain(|chain| {
-        chain.table != "firewalld" && (chain.family == "inet" || chain.name != "FORWARD")
+        chain.table != "firewalld"
+            && (chain.family == "inet" || chain.name != "FORWARD")
+            && chain.hook.as_ref().is_none_or(|hook| hook == "forward")
     });
+    let rules = Rules::new(&own);
     let legacy = TransitPools {
         are_legacy: true,
         ..TransitPools::default()
     };
-    let blockages = pools
-        .iter()
-        .flat_map(|pool| blockages(&own, (*pool, legacy), None, true));
-    let of_iptables: Vec<Opening> = Firewall::read().iptables_openings().collect();
-    let commands = blockages
-        .map(|it| it.command)
-        .chain(of_iptables.into_iter().flat_map(|it| it.commands));
-    commands.collect::<BTreeSet<_>>().into_iter().collect()
-}
-
-fn blockages(
-    ruleset: &Ruleset,
-    (pool, pools): (IpNet, TransitPools),
-    underlay: Option<&str>,
-    has_ports: bool,
-) -> Vec<Blockage> {
-    let route = Socket::open().and_then(|mut it| it.lookup(anywhere(pool.addr().is_ipv4()), None));
-    let uplink = route.ok().map(|route| interface_name(route.ifindex));
-    let devices = [
-        uplink.as_deref().or(underlay),
-        underlay.or(uplink.as_deref()),
-    ]
-    .map(Option::unwrap_or_default);
-    let container = transit_address(pool, 1).unwrap_or(pool.addr());
-    let front = disguised(pools, front(pools, container.is_ipv4()));
-    let mut found = way_out(ruleset, disguised(pools, container), devices[0]);
-    found.extend(way_in(ruleset, front, devices).filter(|_| has_ports));
-    found
-}
-
-fn way_out(ruleset: &Ruleset, container: IpAddr, uplink: &str) -> Vec<Blockage> {
-    let request = Packet {
-        source: container,
-        destination: anywhere(container.is_ipv4()),
-        protocol: "tcp",
-        port: Some(443),
-        is_received: true,
-        device: Some(GATEWAY_NAME),
-        forwarded_to: Some(uplink),
-        is_established: false,
-    };
-    let reply = Packet {
-        source: request.destination,
-        destination: request.source,
-        port: Some(ANY_PORT),
-        device: Some(uplink),
-        forwarded_to: Some(GATEWAY_NAME),
-        is_established: true,
-        ..request
-    };
-    let both = [
-        (request, "containers have no outside access"),
-        (reply, "containers get no replies from the outside"),
-    ];
-    both.iter()
-        .filter_map(|(packet, impact)| blockage(impact, ruleset, packet))
-        .collect()
-}
-
-/// A list of allowed clients or ports is no finding.
-fn way_in(ruleset: &Ruleset, front: IpAddr, devices: [&str; 2]) -> Option<Blockage> {
-    let mut found = None;
-    for (device, protocol) in devices
-        .into_iter()
-        .flat_map(|it| [(it, "tcp"), (it, "udp")])
-    {
-        let client = Packet {
-            source: IpNet::new_assert(front, 0).network(),
-            destination: front,
-            protocol,
-            port: None,
-            is_received: true,
-            device: Some(device),
-            forwarded_to: Some(GATEWAY_NAME),
-            is_established: false,
-        };
-        found.get_or_insert(blockage(
-            "no client reaches a published port",
-            ruleset,
-            &client,
-        )?);
+    let mut commands = BTreeSet::new();
+    for pool in pools {
+        let uplink = Uplink::find(pool.addr().is_ipv4(), None);
+        let container = transit_address(*pool, 1).unwrap_or(pool.addr());
+        let [requests, replies] = egress((container, GATEWAY_NAME), legacy, &uplink, &[]);
+        let [clients, _] = ingress(legacy, &uplink, &[]);
+        for packets in [&[requests.example][..], &[replies.example], &clients.all] {
+            if let Verdict::Dropped(rule) = rules.best(packets.iter().copied()) {
+                commands.insert(command(&packets[0], &rule, false));
+            }
+        }
     }
-    found
+    commands.extend(
+        Firewall::read()
+            .iptables_openings()
+            .flat_map(|it| it.commands),
+    );
+    commands.into_iter().collect()
 }
 
-fn blockage(impact: &'static str, ruleset: &Ruleset, packet: &Packet<'_>) -> Option<Blockage> {
-    let rule = dropped(ruleset, FORWARDED, packet)?;
-    Some(Blockage {
-        impact,
-        command: command(packet, &rule),
-        rule,
-    })
-}
-
-/// Accepts such packets just before the rule, so that earlier bans hold.
-fn command(packet: &Packet<'_>, rule: &Dropped) -> String {
-    let Dropped {
+/// Accepts such packets just before the rule, so that earlier bans hold. With `is_narrow`, containers only get the device that
+/// leads to the internet, and replies need a connection.
+fn command(packet: &Packet<'_>, rule: &Rule, is_narrow: bool) -> String {
+    let Rule {
         table,
         chain,
         index,
         ..
     } = rule;
-    let side = if packet.device == Some(GATEWAY_NAME) {
-        'i'
-    } else {
-        'o'
+    let devices = match packet.path {
+        Path::Forward(from, to)
+            if is_gateway(from) && is_narrow && !packet.is_established && !to.is_empty() =>
+        {
+            vec![('i', from), ('o', to)]
+        }
+        Path::Forward(from, _) if is_gateway(from) => vec![('i', from)],
+        Path::Forward(_, to) | Path::Out(to) => vec![('o', to)],
+        Path::In(from) => vec![('i', from.unwrap_or_default())],
+    };
+    let matches = |write: fn(char, &str) -> String| {
+        devices
+            .iter()
+            .map(|(side, name)| write(*side, name))
+            .collect::<String>()
     };
     let state = |text| if packet.is_established { text } else { "" };
     if let Some((family @ ("ip" | "ip6"), "filter")) = table.split_once(' ')
         && (*chain == chain.to_uppercase() || chain.starts_with("ufw"))
     {
         let place = index.map_or(format!("-A {chain}"), |it| format!("-I {chain} {}", it + 1));
+        let devices = matches(|side, name| format!("-{side} {name} "));
         let state = state("-m conntrack --ctstate ESTABLISHED,RELATED ");
         let target = if chain == DOCKER_USER {
             "RETURN"
         } else {
             "ACCEPT"
         };
-        return format!("{family}tables-nft {place} -{side} {GATEWAY_NAME} {state}-j {target}");
+        return format!("{family}tables-nft {place} {devices}{state}-j {target}");
     }
     let place = index.map_or(format!("add rule {table} {chain}"), |it| {
         format!("insert rule {table} {chain} index {it}")
     });
+    let devices = matches(|side, name| format!("{side}ifname \"{name}\" "));
     let state = state("ct state established,related ");
-    nft_command(&format!(
-        "{place} {side}ifname {GATEWAY_NAME} {state}accept"
-    ))
+    nft_command(&format!("{place} {devices}{state}accept"))
+}
+
+fn is_gateway(device: &str) -> bool {
+    [GATEWAY_NAME, docker_gateway::NAME].contains(&device)
 }
 
 fn remedy(commands: &[String]) -> String {

@@ -12,15 +12,17 @@ use overlay_kernel::netlink::Socket;
 use overlay_model::{Protocol, TransitPools, transit_address};
 
 use super::{
-    ANY_PORT, NAME, RECEIVED,
-    evaluate::{Packet, dropped},
+    ANY_PORT, NAME,
+    doubts::Doubts,
+    evaluate::{Rules, Verdict},
+    forward::docker_task,
+    packet::{Packet, Path},
 };
 use crate::{
     doctor::{fail, some_of, warn},
     plumbing::{
         GATEWAY_NAME,
         docker_ranges::{BRIDGES, bridge},
-        firewall::listing::Ruleset,
         front, host_address,
         port_users::listeners,
     },
@@ -32,7 +34,11 @@ const MAX_SERVERS: usize = 64;
 const BRIDGE: &str = BRIDGES[0];
 
 /// Another check reports a pool outside of Docker's ranges.
-pub(super) fn checks(ruleset: &Ruleset, pools: TransitPools) -> Option<Vec<Check>> {
+pub(super) fn checks(
+    rules: &Rules<'_>,
+    pools: TransitPools,
+    doubts: &mut Doubts,
+) -> Option<Vec<Check>> {
     let pool = pools
         .iter()
         .find(|it| it.addr().is_ipv4() && !pools.need_alias())?;
@@ -47,28 +53,40 @@ pub(super) fn checks(ruleset: &Ruleset, pools: TransitPools) -> Option<Vec<Check
             }
         }
     }
-    // Its first task, behind the host and the routing mesh.
-    let task = host.hosts().nth(2)?;
-    compare(ruleset, (task, pool), servers.into_iter().take(MAX_SERVERS))
+    compare(
+        rules,
+        (docker_task()?, pool),
+        servers.into_iter().take(MAX_SERVERS),
+        doubts,
+    )
 }
 
 /// The replies to the host's connections to a published port at 127.0.0.1 arrive at the gateway.
-pub(super) fn loopback(ruleset: &Ruleset, pools: TransitPools) -> Option<Check> {
+pub(super) fn loopback(
+    rules: &Rules<'_>,
+    pools: TransitPools,
+    doubts: &mut Doubts,
+) -> Option<Check> {
     let reply = |destination| Packet {
-        source: front(pools, true),
-        destination,
-        protocol: "tcp",
         port: Some(ANY_PORT),
-        is_received: true,
-        device: Some(GATEWAY_NAME),
-        forwarded_to: None,
         is_established: true,
+        ..Packet::new(
+            front(pools, true),
+            destination,
+            Path::In(Some(GATEWAY_NAME)),
+        )
     };
+    let to_host = reply(host_address(pools, true));
     // Another check reports a rule that drops all replies.
-    if dropped(ruleset, RECEIVED, &reply(host_address(pools, true))).is_some() {
+    if rules.verdict(&to_host) != Verdict::Passes {
         return None;
     }
-    let rule = dropped(ruleset, RECEIVED, &reply(Ipv4Addr::LOCALHOST.into()))?;
+    let to_loopback = Packet {
+        original: Some((to_host.destination, to_host.port)),
+        ..reply(Ipv4Addr::LOCALHOST.into())
+    };
+    let traffic = "this host's connections to published ports at 127.0.0.1";
+    let rule = doubts.dropping(rules.verdict(&to_loopback), traffic, &to_loopback)?;
     Some(fail(
         NAME,
         format!(
@@ -82,29 +100,34 @@ pub(super) fn loopback(ruleset: &Ruleset, pools: TransitPools) -> Option<Check> 
 }
 
 fn compare(
-    ruleset: &Ruleset,
+    rules: &Rules<'_>,
     (task, pool): (IpAddr, IpNet),
     servers: impl Iterator<Item = (Protocol, SocketAddr)>,
+    doubts: &mut Doubts,
 ) -> Option<Vec<Check>> {
     let ours = transit_address(pool, 1)?;
     let (mut closed, mut open) = (Vec::new(), Vec::new());
     for (protocol, server) in servers {
-        let passes = |source, device| {
-            let packet = Packet {
-                source,
-                destination: server.ip(),
-                protocol: &protocol.to_string(),
-                port: Some(server.port()),
-                is_received: true,
-                device: Some(device),
-                forwarded_to: None,
-                is_established: false,
-            };
-            dropped(ruleset, RECEIVED, &packet).is_none()
+        let protocol = protocol.to_string();
+        let request = |source, device| Packet {
+            protocol: &protocol,
+            port: Some(server.port()),
+            ..Packet::new(source, server.ip(), Path::In(Some(device)))
         };
-        let ports = match (passes(task, BRIDGE), passes(ours, GATEWAY_NAME)) {
-            (true, false) => &mut closed,
-            (false, true) => &mut open,
+        let own = request(ours, GATEWAY_NAME);
+        let ports = match (rules.verdict(&request(task, BRIDGE)), rules.verdict(&own)) {
+            (Verdict::Passes, Verdict::Dropped(_)) => &mut closed,
+            (Verdict::Dropped(_), Verdict::Passes) => &mut open,
+            // A rule that is unknown for both is not meant for one of them.
+            (Verdict::Unknown(one), Verdict::Unknown(other)) if one == other => continue,
+            (_, unknown @ Verdict::Unknown(_)) | (unknown @ Verdict::Unknown(_), _) => {
+                doubts.dropping(
+                    unknown,
+                    "connections from containers to servers on this host",
+                    &own,
+                );
+                continue;
+            }
             _ => continue,
         };
         ports.push(format!("{}/{protocol}", server.port()));
@@ -128,6 +151,7 @@ mod tests {
     use overlay_api::types::CheckVerdict::{Fail, Warn};
 
     use super::*;
+    use crate::plumbing::firewall::listing::Ruleset;
 
     #[test]
     fn a_rule_for_loopback_addresses_at_other_devices_fails() {
@@ -140,7 +164,11 @@ mod tests {
             ),
             (hardened.replace("daddr", "saddr"), false),
         ] {
-            let check = loopback(&input_chain(&rules), TransitPools::usual());
+            let check = loopback(
+                &Rules::new(&input_chain(&rules)),
+                TransitPools::usual(),
+                &mut Doubts::default(),
+            );
 
             assert_eq!(check.map(|it| it.verdict), fails.then_some(Fail), "{rules}");
         }
@@ -174,7 +202,13 @@ mod tests {
             let sources = ([172, 18, 0, 3].into(), "172.18.128.0/17".parse().unwrap());
             let servers = [(Protocol::Tcp, ([172, 18, 0, 1], 5432).into())];
 
-            let checks = compare(&input_chain(rules), sources, servers.into_iter()).unwrap();
+            let checks = compare(
+                &Rules::new(&input_chain(rules)),
+                sources,
+                servers.into_iter(),
+                &mut Doubts::default(),
+            )
+            .unwrap();
 
             assert_eq!(checks.first().map(|it| it.verdict), expected, "{rules}");
         }

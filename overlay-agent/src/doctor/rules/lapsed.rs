@@ -27,8 +27,8 @@ struct Rule {
 
 impl Rule {
     fn read(text: &str) -> Self {
-        let words = words(&without_counters(text));
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let text = without_counters(text);
+        let words = words(&text);
         let (mut rule, mut left) = (Self::default(), &words[..]);
         loop {
             let (length, is_kept) = match *left {
@@ -92,6 +92,16 @@ impl Rule {
         };
         self.rest == other.rest && (self.source.is_none() || source(self) == source(other))
     }
+}
+
+/// Whether an output rule selects sources by a named set, so that [`commands`] needs its elements.
+pub(super) fn needs_sets(ruleset: &Ruleset) -> bool {
+    let chains = ruleset.chains.iter();
+    let chains = chains.filter(|chain| chain.hook.as_deref() == Some("output"));
+    let mut sources = chains
+        .flat_map(|base| rules_from(ruleset, base))
+        .filter_map(|rule| rule.source);
+    sources.any(|(_, source)| source.starts_with('@'))
 }
 
 /// The commands for the rules that have no counterpart yet, in their order.

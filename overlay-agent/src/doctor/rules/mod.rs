@@ -1,9 +1,12 @@
 //! Finds firewall rules of other programs that drop overlay traffic, or are meant for it and miss it.
 
+mod doubts;
 mod evaluate;
 mod forward;
 mod input;
 mod lapsed;
+mod packet;
+mod rule;
 mod skipped;
 #[cfg(test)]
 mod tests;
@@ -11,32 +14,30 @@ mod unseen;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use evaluate::{Dropped, Packet, dropped};
 use ipnet::IpNet;
 use overlay_api::types::Check;
-use overlay_datapath::bpf::FIREWALL_ALIAS;
 use overlay_kernel::{netlink::Socket, xfrm::ESP_PORT};
 use overlay_model::{PortKey, TransitPools, transit_address};
 
-pub(crate) use self::forward::check_opened_chains;
+use self::{
+    doubts::Doubts,
+    evaluate::Rules,
+    packet::{Packet, Path},
+};
+pub(crate) use self::{evaluate::Verdict, forward::check_opened_chains};
 use super::{ok, some_of, subnets::subnets, warn};
 use crate::{
     plumbing::{
         DNS_ADDRESSES, GATEWAY_NAME, RULES_TABLE,
         boot::has_data_plane,
-        firewall::{DOCKER_USER, Firewall, listing::Ruleset, listings},
-        front, host_address, is_own_table, nft_text,
+        docker_gateway,
+        firewall::{DOCKER_USER, Firewall, legacy_listings, listing::Ruleset, listings},
+        front, host_address, is_own_table, nft_text, nft_text_with_sets,
     },
     shared::Shared,
 };
 
 const NAME: &str = "firewall";
-
-/// Hooks that packets for the host's own sockets pass.
-const RECEIVED: &[&str] = &["prerouting", "input"];
-/// Hooks that the host's own packets pass.
-const SENT: &[&str] = &["output", "postrouting"];
-const FORWARDED: &[&str] = &["forward"];
 
 /// A documentation address (RFC 5737, RFC 3849) that represents any destination on the internet.
 fn anywhere(is_v4: bool) -> IpAddr {
@@ -62,37 +63,51 @@ pub(crate) struct ClusterPorts {
 struct Requirement<'a> {
     /// What breaks if it is dropped, as a clause.
     impact: &'static str,
+    /// What it is part of, as a noun in the plural.
+    traffic: String,
     remedy: String,
-    hooks: &'static [&'static str],
     packet: Packet<'a>,
 }
 
 pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Check> {
     let Some(ruleset) = foreign_rules() else {
-        // Another check says that nft is missing.
-        return Vec::new();
+        let detail = "cannot tell whether a firewall rule blocks overlay traffic, because nft does not list the rules";
+        return vec![warn(
+            NAME,
+            detail,
+            "check that `nft list ruleset` works on this host",
+        )];
     };
+    let (rules, mut doubts) = (Rules::new(&ruleset), Doubts::default());
     let underlay = Underlay::of(shared);
-    let mut requirements = Vec::new();
-    if let Some(pools) = shared.transit_pools() {
-        requirements.extend(container_requirements(shared, pools));
-    }
-    requirements.extend(underlay.requirements(shared, cluster));
-    let checks = requirements.iter().filter_map(|requirement| {
-        let dropped = dropped(&ruleset, requirement.hooks, &requirement.packet)?;
-        Some(report(requirement, &dropped))
-    });
-    let mut checks: Vec<Check> = checks.collect();
-    checks.dedup();
-    let firewall = Firewall::read();
-    checks.extend(forward::checks(
-        shared,
-        &ruleset,
-        &firewall,
-        underlay.device.as_deref(),
-    ));
     let is_egress_dockers = shared.leaves_egress_to_docker();
     let has_ports = !shared.summary().ports.is_empty();
+    let mut requirements = Vec::new();
+    if let Some(pools) = shared.transit_pools() {
+        requirements.extend(container_requirements(
+            shared,
+            pools,
+            has_ports || !is_egress_dockers,
+        ));
+    }
+    requirements.extend(underlay.requirements(shared, cluster));
+    let checks = requirements.into_iter().filter_map(|it| {
+        let rule = doubts.dropping(rules.verdict(&it.packet), &it.traffic, &it.packet)?;
+        Some(warn(
+            NAME,
+            format!("{}: packets are dropped by {rule}", it.impact),
+            it.remedy,
+        ))
+    });
+    let mut checks: Vec<Check> = checks.collect();
+    checks.extend(forward::checks(
+        shared,
+        &rules,
+        underlay.device.as_deref(),
+        &mut doubts,
+    ));
+    let firewall = Firewall::read();
+    checks.extend(forward::openings(&firewall).filter(|_| shared.transit_pools().is_some()));
     checks.extend(unseen_bans(
         &ruleset,
         &firewall,
@@ -101,10 +116,10 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
     let at_host = shared
         .transit_pools()
         .filter(|_| !is_egress_dockers)
-        .and_then(|pools| input::checks(&ruleset, pools));
+        .and_then(|pools| input::checks(&rules, pools, &mut doubts));
     checks.extend(at_host.into_iter().flatten());
     let pools = shared.transit_pools().filter(|_| has_ports);
-    checks.extend(pools.and_then(|pools| input::loopback(&ruleset, pools)));
+    checks.extend(pools.and_then(|pools| input::loopback(&rules, pools, &mut doubts)));
     checks.extend(flowtable(&ruleset));
     checks.extend(skipped::at_ports(shared, &ruleset));
     // Output rules for Docker's ranges are not meant for containers.
@@ -116,20 +131,34 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
         );
     }
     checks.extend(unseen_sources(shared, &ruleset));
-    if checks.is_empty() {
-        checks.push(ok(
-            NAME,
-            "no firewall rule on this host blocks overlay traffic",
-        ));
+    checks.extend(doubts.checks());
+    // A chain of the family `inet` gives the same finding for IPv4 and IPv6.
+    let mut distinct: Vec<Check> = Vec::new();
+    for check in checks {
+        if !distinct.contains(&check) {
+            distinct.push(check);
+        }
     }
-    checks
+    if distinct.is_empty() {
+        let detail = if legacy_listings("filter").next().is_some() {
+            "no nftables rule on this host blocks overlay traffic; of iptables-legacy, only the chain FORWARD is checked"
+        } else {
+            "no firewall rule on this host blocks overlay traffic"
+        };
+        distinct.push(ok(NAME, detail));
+    }
+    distinct
 }
 
 const LAPSED: &str = "the host forwards the packets of containers, so its output rules for transit addresses do not apply to them";
 
 /// The commands that put such rules into force.
 fn lapsed_rules(ruleset: &Ruleset, pools: &[IpNet]) -> Vec<String> {
-    let (mut commands, mut native) = (Vec::new(), ruleset.clone());
+    let with_sets = lapsed::needs_sets(ruleset)
+        .then(nft_text_with_sets)
+        .flatten();
+    let mut native = with_sets.map_or_else(|| ruleset.clone(), |it| without_ours(&it));
+    let mut commands = Vec::new();
     for table in ["raw", "mangle", "nat", "filter"] {
         for (program, listing) in listings(table) {
             let rules = Ruleset::read_iptables(program, table, &listing);
@@ -270,6 +299,12 @@ fn for_containers(shared: &Shared) -> String {
     let Some(pools) = shared.transit_pools() else {
         return String::new();
     };
+    if shared.leaves_egress_to_docker() {
+        return format!(
+            "; for all containers, use the interface {} or its subnet",
+            docker_gateway::NAME
+        );
+    }
     let pools: Vec<String> = pools.iter().map(|pool| pool.to_string()).collect();
     format!(
         "; for all containers, use `-i {GATEWAY_NAME}` in {DOCKER_USER}, `iif {GATEWAY_NAME}` in `ip rule`, and elsewhere the source {}",
@@ -277,131 +312,91 @@ fn for_containers(shared: &Shared) -> String {
     )
 }
 
-/// The rule that drops a new flow from a container, which arrives at `gateway`. `device` is `None` if it is for the host itself.
-pub(crate) fn dropping_rule(
+/// The verdict for a new flow from a container, which arrives at `gateway`. `device` is `None` if it is for the host itself.
+/// `None` if the rules cannot be listed.
+pub(crate) fn verdict_for_container(
     pools: TransitPools,
     (source, gateway): (IpAddr, &str),
     to: PortKey,
     device: Option<&str>,
-) -> Option<String> {
+) -> Option<Verdict> {
+    let path = device.map_or(Path::In(Some(gateway)), |to| Path::Forward(gateway, to));
     let packet = Packet {
-        source,
-        destination: to.address,
         protocol: &to.protocol.to_string(),
         port: Some(to.port),
-        is_received: true,
-        device: Some(gateway),
-        forwarded_to: device,
-        is_established: false,
+        has_alias: pools.need_alias(),
+        ..Packet::new(source, to.address, path)
     };
-    if device.is_none() {
-        return dropped(&foreign_rules()?, RECEIVED, &packet).map(|rule| rule.to_string());
-    }
-    dropped_on_way(
-        &packet,
-        &Packet {
-            source: if gateway == GATEWAY_NAME {
-                disguised(pools, source)
-            } else {
-                source
-            },
-            ..packet
-        },
-    )
+    Some(Rules::new(&foreign_rules()?).verdict(&packet))
 }
 
-/// The rule that drops a client of a published port. Forward rules see the port `seen`, and `device` leads to the client.
-pub(crate) fn ban(
+/// The same for a client of a published port. Forward rules see the port `seen`, and `device` leads to the client.
+pub(crate) fn verdict_for_client(
     pools: TransitPools,
     client: IpAddr,
     to: PortKey,
     seen: u16,
     device: &str,
-) -> Option<String> {
+) -> Option<Verdict> {
     let packet = Packet {
-        source: client,
-        destination: to.address,
         protocol: &to.protocol.to_string(),
-        port: Some(to.port),
-        is_received: true,
-        device: Some(device),
-        forwarded_to: None,
-        is_established: false,
-    };
-    let forwarded = Packet {
-        destination: disguised(pools, front(pools, client.is_ipv4())),
         port: Some(seen),
-        forwarded_to: Some(GATEWAY_NAME),
-        ..packet
+        original: Some((to.address, Some(to.port))),
+        has_alias: pools.need_alias(),
+        ..Packet::new(
+            client,
+            front(pools, client.is_ipv4()),
+            Path::Forward(device, GATEWAY_NAME),
+        )
     };
-    dropped_on_way(&packet, &forwarded)
+    Some(Rules::new(&foreign_rules()?).verdict(&packet))
 }
 
-fn dropped_on_way(arrived: &Packet<'_>, forwarded: &Packet<'_>) -> Option<String> {
-    let ruleset = foreign_rules()?;
-    let rule = dropped(&ruleset, &["prerouting"], arrived)
-        .or_else(|| dropped(&ruleset, FORWARDED, forwarded));
-    rule.map(|rule| rule.to_string())
-}
-
-/// What forward rules see of an address behind the gateway.
-fn disguised(pools: TransitPools, address: IpAddr) -> IpAddr {
-    if address.is_ipv4() && pools.need_alias() {
-        FIREWALL_ALIAS.into()
-    } else {
-        address
-    }
-}
-
-/// The ruleset without the agent's own tables.
 fn foreign_rules() -> Option<Ruleset> {
-    let mut ruleset = Ruleset::read(&nft_text(&["ruleset"])?);
+    Some(without_ours(&nft_text(&["ruleset"])?))
+}
+
+/// A listing without the agent's own tables.
+fn without_ours(listing: &str) -> Ruleset {
+    let mut ruleset = Ruleset::read(listing);
     ruleset.chains.retain(|chain| !is_own_table(&chain.table));
-    Some(ruleset)
+    ruleset
 }
 
-fn report(requirement: &Requirement<'_>, rule: &Dropped) -> Check {
-    let detail = format!("{}: packets are dropped by {rule}", requirement.impact);
-    warn(NAME, detail, requirement.remedy.clone())
-}
-
-fn container_requirements(shared: &Shared, pools: TransitPools) -> Vec<Requirement<'_>> {
+/// `is_gateway_used`: whether containers or published ports are behind our gateway.
+fn container_requirements(
+    shared: &Shared,
+    pools: TransitPools,
+    is_gateway_used: bool,
+) -> Vec<Requirement<'_>> {
     let mut requirements = Vec::new();
-    for pool in pools.iter() {
-        let Some(container) = transit_address(pool, 1) else {
-            continue;
-        };
+    let allow = |what: &str| format!("allow packets with `{what}` before that rule");
+    for container in pools.iter().filter_map(|pool| transit_address(pool, 1)) {
         let is_ipv4 = container.is_ipv4();
-        let host = host_address(pools, is_ipv4);
-        let from_container = Packet {
-            source: container,
-            destination: host,
-            protocol: "tcp",
+        let (host, at_gateway) = (host_address(pools, is_ipv4), Path::In(Some(GATEWAY_NAME)));
+        let request = Packet {
             port: Some(ANY_PORT),
-            is_received: true,
-            device: Some(GATEWAY_NAME),
-            forwarded_to: None,
-            is_established: true,
+            ..Packet::new(host, container, Path::Out(GATEWAY_NAME))
         };
-        let allow = |what: &str| format!("allow packets {what} before that rule");
-        requirements.push(Requirement {
+        let reply = Packet {
+            port: Some(ANY_PORT),
+            is_established: true,
+            ..Packet::new(container, host, at_gateway)
+        };
+        let both = [
+            (
+                reply,
+                format!("iifname {GATEWAY_NAME} ct state established,related"),
+            ),
+            (request, format!("oifname {GATEWAY_NAME}")),
+        ];
+        let both = both.into_iter().filter(|_| is_gateway_used);
+        requirements.extend(both.map(|(packet, selector)| Requirement {
             impact: "this host cannot reach its containers or published ports at 127.0.0.1",
-            remedy: allow(&format!("with `iifname {GATEWAY_NAME}`")),
-            hooks: RECEIVED,
-            packet: from_container,
-        });
-        requirements.push(Requirement {
-            impact: "this host cannot reach its containers or published ports at 127.0.0.1",
-            remedy: allow(&format!("with `oifname {GATEWAY_NAME}`")),
-            hooks: SENT,
-            packet: Packet {
-                source: host,
-                destination: container,
-                is_received: false,
-                is_established: false,
-                ..from_container
-            },
-        });
+            traffic: "this host's connections to its containers".to_owned(),
+            remedy: allow(&selector),
+            packet,
+        }));
         let dns = &shared.settings.dns;
         let at_host = dns.addresses.iter().filter(|address| {
             let is_inside = shared.dns_namespace.is_some() && DNS_ADDRESSES.contains(address);
@@ -409,17 +404,12 @@ fn container_requirements(shared: &Shared, pools: TransitPools) -> Vec<Requireme
         });
         requirements.extend(at_host.map(|address| Requirement {
             impact: "containers cannot resolve names",
-            remedy: allow(&format!(
-                "with `iifname {GATEWAY_NAME} udp dport {}`",
-                dns.port
-            )),
-            hooks: RECEIVED,
+            traffic: "DNS queries of containers".to_owned(),
+            remedy: allow(&format!("iifname {GATEWAY_NAME} udp dport {}", dns.port)),
             packet: Packet {
-                destination: *address,
                 protocol: "udp",
                 port: Some(dns.port),
-                is_established: false,
-                ..from_container
+                ..Packet::new(container, *address, at_gateway)
             },
         }));
     }
@@ -466,16 +456,14 @@ impl Underlay {
                 Some(port) => format!("open port {port}/{protocol} to the other nodes"),
                 None => format!("allow IP protocol {protocol} from the other nodes"),
             },
-            hooks: RECEIVED,
+            traffic: match port {
+                Some(port) => format!("packets from other nodes to port {port}/{protocol}"),
+                None => format!("{protocol} packets from other nodes"),
+            },
             packet: Packet {
-                source: other,
-                destination: self.this,
                 protocol,
                 port,
-                is_received: true,
-                device: self.device.as_deref(),
-                forwarded_to: None,
-                is_established: false,
+                ..Packet::new(other, self.this, Path::In(self.device.as_deref()))
             },
         };
         let mut requirements = vec![requirement(

@@ -3,16 +3,13 @@
 use overlay_api::types::Check;
 use overlay_model::PortKey;
 
-use super::{
-    NAME,
-    evaluate::{MAX_DEPTH, Packet, may_match},
-};
+use super::{NAME, evaluate::MAX_DEPTH, packet::Seen, rule::may_match};
 use crate::{
     doctor::{some_of, warn},
     plumbing::{
         firewall::{
             legacy_listings,
-            listing::{Chain, Ruleset, without_counters},
+            listing::{self, Chain, Ruleset, without_counters},
         },
         routes::everywhere,
     },
@@ -49,7 +46,9 @@ fn is_of_program(chain: &Chain) -> bool {
 fn find(ruleset: &Ruleset, ports: &[PortKey]) -> Vec<String> {
     let mut found = Vec::new();
     for chain in &ruleset.chains {
-        if chain.is_late_nat && chain.hook.as_deref() == Some("prerouting") && !is_of_program(chain)
+        if chain.is_late_nat()
+            && chain.hook.as_deref() == Some("prerouting")
+            && !is_of_program(chain)
         {
             visit(ruleset, chain, ports, 0, &mut found);
         }
@@ -59,7 +58,7 @@ fn find(ruleset: &Ruleset, ports: &[PortKey]) -> Vec<String> {
 
 fn visit(ruleset: &Ruleset, chain: &Chain, ports: &[PortKey], depth: u32, found: &mut Vec<String>) {
     for rule in &chain.rules {
-        let text = as_for_nft(&without_counters(rule));
+        let text = without_counters(rule);
         let words: Vec<&str> = text.split(' ').collect();
         let matched: Vec<PortKey> = ports
             .iter()
@@ -78,25 +77,27 @@ fn visit(ruleset: &Ruleset, chain: &Chain, ports: &[PortKey], depth: u32, found:
     }
 }
 
-/// Translates the matches of iptables that tell most rules apart.
+/// The rule itself; or, for one of iptables, those of its matches that tell most rules apart.
 fn as_for_nft(rule: &str) -> String {
-    let mut before = "";
-    let words = rule
-        .split(' ')
-        .map(|word| match (std::mem::replace(&mut before, word), word) {
-            ("!", _) => word.to_owned(),
-            (_, "-p") => "meta l4proto".to_owned(),
-            (_, "-m") | ("-m", _) => String::new(),
-            (_, "--dport" | "--dports") => "th dport".to_owned(),
-            ("--dport" | "--dports", ports) => format!("{{ {} }}", ports.replace(':', "-")),
-            _ => word.to_owned(),
-        });
-    words.collect::<Vec<_>>().join(" ")
+    if !rule.starts_with(['-', '!']) {
+        return rule.to_owned();
+    }
+    let words: Vec<&str> = ["-A"].into_iter().chain(rule.split(' ')).collect();
+    let matches = words.windows(3).filter_map(|words| match *words {
+        ["!", ..] => None,
+        [_, "-p", protocol] => Some(format!("meta l4proto {protocol}")),
+        [_, "--dport" | "--dports", ports] => Some(format!(
+            "th dport {{ {} }}",
+            ports.replace(':', "-").replace(',', ", ")
+        )),
+        _ => None,
+    });
+    matches.collect::<Vec<_>>().join(" ")
 }
 
 /// Whether a rule may match the clients of a port, or redirects others to it.
 fn is_for(rule: &str, words: &[&str], port: &PortKey) -> bool {
-    let numbers = rule.split([' ', ',', '-']).flat_map(str::parse);
+    let numbers = rule.split([' ', ',', '-', ':']).flat_map(str::parse);
     let mut numbers = numbers
         .filter(|it| port.ports().contains(it))
         .chain([port.port]);
@@ -104,17 +105,19 @@ fn is_for(rule: &str, words: &[&str], port: &PortKey) -> bool {
         if target.trim_start_matches(':').parse().is_ok_and(|it| port.ports().contains(&it)));
     is_redirected
         || numbers.any(|number| {
-            let client = Packet {
-                source: everywhere(port.address).addr(),
+            let client = Seen {
+                is_ipv4: port.address.is_ipv4(),
+                source: Some(everywhere(port.address).addr()),
                 destination: port.address,
                 protocol: &port.protocol.to_string(),
                 port: Some(number),
-                is_received: true,
-                device: None,
-                forwarded_to: None,
-                is_established: false,
+                input: None,
+                output: "",
+                is_local: true,
+                is_established: Some(false),
+                is_translated: Some(false),
             };
-            may_match(rule, &client)
+            may_match(&listing::words(&as_for_nft(rule)), &client)
         })
 }
 

@@ -18,34 +18,77 @@ pub(crate) struct Chain {
     pub(crate) name: String,
     /// The hook of a base chain, such as `input`.
     pub(crate) hook: Option<String>,
-    /// Whether it is a base chain for NAT, at the priority of iptables or behind it.
-    pub(crate) is_late_nat: bool,
+    /// The devices of an `ingress` or `egress` hook.
+    pub(crate) devices: Vec<String>,
+    /// Chains with lower numbers run first.
+    pub(crate) priority: i32,
+    /// Whether it is a base chain of the type `nat`.
+    pub(crate) is_nat: bool,
     /// Whether its policy is drop.
     pub(crate) drops: bool,
     /// Its rules, as printed.
     pub(crate) rules: Vec<String>,
 }
 
+impl Chain {
+    /// The priority at which the kernel translates destinations.
+    pub(crate) const DSTNAT: i32 = -100;
+    /// The same for sources.
+    pub(crate) const SRCNAT: i32 = 100;
+
+    /// Whether it is a base chain for NAT, at the priority of iptables or behind it.
+    pub(crate) fn is_late_nat(&self) -> bool {
+        self.is_nat && self.priority >= Self::DSTNAT
+    }
+
+    /// Reads a line such as `type filter hook ingress device "eth0" priority filter + 10; policy drop;`.
+    fn read_hook(&mut self, line: &str) {
+        let words = line.split([' ', ';', ',', '"', '{', '}', '=']);
+        let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
+        let at = words.iter().position(|word| *word == "priority");
+        let (before, after) = words.split_at(at.unwrap_or(words.len()));
+        let number = |word: &str| match word {
+            "raw" => -300,
+            "mangle" => -150,
+            "dstnat" => Self::DSTNAT,
+            "security" => 50,
+            "srcnat" => Self::SRCNAT,
+            _ => word.parse().unwrap_or(0),
+        };
+        self.priority = match *after {
+            [_, base, "+", offset, ..] => number(base) + number(offset),
+            [_, base, "-", offset, ..] => number(base) - number(offset),
+            [_, base, ..] => number(base),
+            _ => 0,
+        };
+        self.is_nat = before.get(1) == Some(&"nat");
+        self.hook = before.get(3).map(ToString::to_string);
+        self.devices = before.iter().skip(5).map(ToString::to_string).collect();
+        self.drops = after.ends_with(&["policy", "drop"]);
+    }
+}
+
 impl Ruleset {
-    /// Objects other than chains and sets are skipped.
+    /// Objects other than chains and sets are skipped, and so are dormant tables.
     pub(crate) fn read(listing: &str) -> Self {
         let mut ruleset = Self::default();
         // The current table and chain. Other blocks are tracked only by their depth.
         let (mut table, mut chain) = ((String::new(), String::new()), None);
-        let mut depth = 0_usize;
+        let (mut depth, mut is_dormant) = (0_usize, false);
         for line in statements(listing) {
             let words: Vec<&str> = line.split_whitespace().collect();
             match (depth, &words[..], &mut chain) {
                 (1.., ["}", ..], _) => {
                     depth -= 1;
                     if depth <= 1 {
-                        ruleset.chains.extend(chain.take());
+                        ruleset.chains.extend(chain.take().filter(|_| !is_dormant));
                     }
                 }
                 (0, ["table", family, name, "{", ..], _) => {
                     table = ((*family).to_owned(), (*name).to_owned());
-                    depth = 1;
+                    (depth, is_dormant) = (1, false);
                 }
+                (1, ["flags", ..], _) => is_dormant = line.contains("dormant"),
                 (1, ["chain", name, "{", ..], _) => {
                     chain = Some(Chain {
                         family: table.0.clone(),
@@ -55,13 +98,7 @@ impl Ruleset {
                     });
                     depth = 2;
                 }
-                (2, ["type", kind, "hook", hook, ..], Some(chain)) => {
-                    chain.hook = Some((*hook).to_owned());
-                    chain.is_late_nat = *kind == "nat"
-                        && !line.contains("dstnat -")
-                        && !line.contains("priority -1");
-                    chain.drops = line.contains("policy drop");
-                }
+                (2, ["type", _, "hook", ..], Some(chain)) => chain.read_hook(&line),
                 (2, ["comment", ..], Some(_)) if line.ends_with('"') => {}
                 (2, _, Some(chain)) => chain.rules.push(line),
                 (1, [_, name, "{"], None) => {
@@ -91,9 +128,9 @@ impl Ruleset {
                 table: table.to_owned(),
                 name: name.to_owned(),
                 hook: (command == "-P").then(|| name.to_lowercase()),
-                is_late_nat: table == "nat",
+                is_nat: table == "nat",
                 drops: rest == "DROP",
-                rules: Vec::new(),
+                ..Chain::default()
             });
             chain
                 .rules
@@ -114,24 +151,39 @@ impl Ruleset {
 }
 
 /// The words of a rule; a quoted text or a set is one.
-pub(crate) fn words(rule: &str) -> Vec<String> {
-    let mut words = vec![String::new()];
-    let (mut is_quoted, mut is_set) = (false, false);
-    for letter in rule.chars() {
+pub(crate) fn words(rule: &str) -> Vec<&str> {
+    let mut nesting = Nesting::default();
+    let words =
+        rule.split(move |letter: char| nesting.is_outside(letter) && letter.is_whitespace());
+    words.filter(|word| !word.is_empty()).collect()
+}
+
+/// The quotation marks and braces that are open.
+#[derive(Default)]
+struct Nesting {
+    is_quoted: bool,
+    braces: usize,
+}
+
+impl Nesting {
+    /// Takes the next letter, and returns whether all are closed after it.
+    fn is_outside(&mut self, letter: char) -> bool {
         match letter {
-            '"' => is_quoted = !is_quoted,
-            '{' if !is_quoted => is_set = true,
-            '}' if !is_quoted => is_set = false,
+            '"' => self.is_quoted = !self.is_quoted,
+            '{' if !self.is_quoted => self.braces += 1,
+            '}' if !self.is_quoted => self.braces = self.braces.saturating_sub(1),
             _ => {}
         }
-        if letter.is_whitespace() && !is_quoted && !is_set {
-            words.push(String::new());
-        } else if let Some(word) = words.last_mut() {
-            word.push(letter);
-        }
+        !self.is_quoted && self.braces == 0
     }
-    words.retain(|word| !word.is_empty());
-    words
+
+    /// Takes the next line, and returns whether a brace is open after it.
+    fn is_open_after(&mut self, line: &str) -> bool {
+        for letter in line.chars() {
+            self.is_outside(letter);
+        }
+        self.braces > 0
+    }
 }
 
 /// A rule as a user would write it.
@@ -140,16 +192,18 @@ pub(crate) fn without_counters(rule: &str) -> String {
     let mut rest = &words[..];
     let mut text = Vec::new();
     while let Some(word) = rest.first() {
-        let is_counter = word == "counter" && rest.get(1).is_some_and(|next| next == "packets");
+        let is_counter = *word == "counter" && rest.get(1) == Some(&"packets");
         if !is_counter {
-            text.push(word.as_str());
+            text.push(*word);
         }
         rest = &rest[if is_counter { 5.min(rest.len()) } else { 1 }..];
     }
     text.join(" ")
 }
 
-/// The lines without comments. A set that spans several lines is joined into one.
+/// The lines of a listing. A set or an unnamed chain that spans several lines is joined into one.
+///
+/// A line that begins with `#` is kept: that is how nft 1.0.5 and older print a match of iptables that they cannot translate.
 fn statements(listing: &str) -> impl Iterator<Item = String> {
     let without_comment = |line| match str::split_once(line, " # ") {
         Some((block, _)) if block.ends_with('{') => block,
@@ -157,17 +211,16 @@ fn statements(listing: &str) -> impl Iterator<Item = String> {
     };
     let mut lines = listing.lines().map(str::trim).map(without_comment);
     std::iter::from_fn(move || {
-        let mut statement = lines
-            .find(|line| !line.is_empty() && !line.starts_with('#'))?
-            .to_owned();
-        let opens = |text: &str| {
-            let braces = |brace: char| text.matches(brace).count();
-            braces('{') > braces('}') && !text.ends_with('{')
-        };
-        while opens(&statement) {
+        let mut statement = lines.find(|line| !line.is_empty())?.to_owned();
+        let is_block = statement.ends_with('{')
+            && !(statement.ends_with("jump {") || statement.ends_with("goto {"));
+        let mut nesting = Nesting::default();
+        let mut is_open = !is_block && nesting.is_open_after(&statement);
+        while is_open {
             let Some(more) = lines.next() else { break };
             statement.push(' ');
             statement.push_str(more);
+            is_open = nesting.is_open_after(more);
         }
         Some(statement)
     })
@@ -216,5 +269,36 @@ table inet other { # progname other
         assert_eq!(ruleset.sibling(input, "more"), Some(&ruleset.chains[1]));
         assert_eq!(ruleset.sibling(input, "out"), None);
         assert_eq!(ruleset.chains[2].family, "inet");
+        assert_eq!(ruleset.chains[2].priority, 10);
+    }
+
+    #[test]
+    fn no_rule_is_lost_behind_braces_and_a_dormant_table_has_none() {
+        let ruleset = Ruleset::read(
+            "table netdev edge {
+	chain in {
+		type filter hook ingress devices = { eth0, \"eth1\" } priority -500; policy drop;
+		tcp dport 22 jump {
+			ip saddr { 192.0.2.1, 192.0.2.2 } accept
+		}
+		counter comment \"a { b\"
+		# xt_recent drop
+	}
+}
+table ip off {
+	flags dormant
+
+	chain in {
+		type filter hook input priority filter; policy drop;
+	}
+}",
+        );
+
+        let [chain] = &ruleset.chains[..] else {
+            panic!("{ruleset:?}");
+        };
+        assert_eq!(chain.devices, ["eth0", "eth1"]);
+        assert_eq!((chain.priority, chain.drops), (-500, true));
+        assert_eq!(chain.rules.len(), 3, "{chain:?}");
     }
 }

@@ -6,7 +6,7 @@ use overlay_kernel::xfrm::ESP_PORT;
 use overlay_model::Member;
 
 use super::probes::Sent;
-use crate::problems::Problem;
+use crate::problems::{Blocked, Problem};
 
 /// The probes of one direction.
 #[derive(Debug, Default)]
@@ -139,7 +139,7 @@ impl Path<'_> {
             format!(
                 "on {one}, run `ethtool -K {card} tx off`, and add that to the host's network configuration"
             ),
-        )
+        ).blocking(Blocked::Tcp)
     }
 
     /// Without a `sender`, in both directions.
@@ -169,6 +169,11 @@ impl Path<'_> {
                 from.data_path, to.data_path
             ),
         )
+        .blocking(if is_encrypted {
+            Blocked::Encrypted
+        } else {
+            Blocked::Unencrypted
+        })
     }
 
     fn narrow(&self, sender: usize, mtu: u32, fits: u32) -> Problem {

@@ -73,9 +73,20 @@ pub(super) fn disconnect_clients(resolver: SocketAddr) {
     }
 }
 
+/// Whether the calling thread's namespace may have UDP sockets besides those of so many servers. Most containers have none, and
+/// a search would walk the sockets of the whole host for each.
+pub(super) fn may_have_clients(servers: u32) -> bool {
+    socket_lists::count_udp().is_none_or(|count| count > servers)
+}
+
 /// Leaves the clients of an agent that has ended to Docker's resolver.
+///
+/// This must not take long. glibc repeats an unanswered query after 5 s on the same socket, and gives up if that is refused.
 pub(crate) fn release_clients() {
     let release = || {
+        if !may_have_clients(1) {
+            return;
+        }
         let list = ["udp", "udp6"].map(socket_lists::read).concat();
         for server in [DnsWantedEvents::SERVER, DnsWantedEvents::FALLBACK] {
             let sockets = || socket_lists::sockets(&list);

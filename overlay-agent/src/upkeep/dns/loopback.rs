@@ -21,7 +21,7 @@ use overlay_model::{Attachment, NamespaceId, chain};
 use socket2::{Domain, Socket, Type};
 use tokio::{
     fs,
-    sync::{Notify, mpsc},
+    sync::{Notify, Semaphore, mpsc},
     task::{JoinSet, coop::consume_budget, spawn_blocking},
     time::sleep,
 };
@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     clients::Containers,
-    handover::{disconnect_clients, has_docker_taken_over, must_wait},
+    handover::{disconnect_clients, has_docker_taken_over, may_have_clients, must_wait},
     stored::Listener,
 };
 use crate::{
@@ -51,6 +51,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
+
+/// Limits the threads that enter containers. After a start, hundreds of them would keep the runtime from answering at the sockets
+/// that they have just bound.
+static THREADS: Semaphore = Semaphore::const_new(4);
 
 /// What tells that a container needs sockets, or no longer.
 #[derive(Debug)]
@@ -299,7 +303,9 @@ impl Server {
         if namespace.cookie().map_err(io::Error::other)? != self.cookie {
             return Err(io::ErrorKind::NotFound.into());
         }
-        namespace.run(bind).map_err(io::Error::other)?
+        // Docker's resolver has a socket in each of its containers.
+        let servers = 1 + u32::from(self.is_dockers);
+        namespace.run(|| bind(servers)).map_err(io::Error::other)?
     }
 
     /// Ends when neither a file nor a process leads to the namespace.
@@ -332,19 +338,23 @@ impl Server {
     }
 
     async fn blocking<T: Send + 'static>(&self, task: fn(&Self) -> io::Result<T>) -> io::Result<T> {
-        let server = self.clone();
+        let (server, _turn) = (self.clone(), THREADS.acquire().await);
         spawn_blocking(move || task(&server)).await?
     }
 }
 
-fn bind() -> io::Result<Sockets> {
+/// `servers` is the number of UDP sockets of DNS servers that the namespace has afterwards.
+fn bind(servers: u32) -> io::Result<Sockets> {
     let sockets = match bind_at(SERVER) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             bind_at(FALLBACK).inspect(|_| disconnect_clients(SERVER))
         }
         bound => bound,
     };
-    sockets.inspect(|_| disconnect_clients(SocketAddr::new(SERVER.ip(), DNS_PORT)))
+    if sockets.is_ok() && may_have_clients(servers) {
+        disconnect_clients(SocketAddr::new(SERVER.ip(), DNS_PORT));
+    }
+    sockets
 }
 
 /// The programs redirect both protocols as soon as the UDP socket is bound.

@@ -44,7 +44,7 @@ pub struct Explanation {
 }
 
 /// Asks whether a packet would arrive.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Explain {
     /// Address or name of the sender.

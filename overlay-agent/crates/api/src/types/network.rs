@@ -56,6 +56,9 @@ pub struct NetworkInfo {
     /// Services that are on it, by name; only when those of every node are asked for.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub services: BTreeMap<String, NetworkService>,
+    /// Only in the reply to an update: the network policies that an audit lifts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -108,6 +111,7 @@ impl NetworkInfo {
             containers: Vec::new(),
             peers: Vec::new(),
             services: BTreeMap::new(),
+            warnings: Vec::new(),
         }
     }
 }

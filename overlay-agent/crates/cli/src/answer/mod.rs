@@ -23,7 +23,8 @@ use overlay_api::{
 };
 
 use super::{
-    arguments::{Arguments, EndpointCommand, Shell, Verb, invalid},
+    arguments::{Arguments, EndpointCommand, Verb, invalid},
+    completion::completions,
     filter::{self, Filtered, Term},
     format::Format,
     graph::graph,
@@ -131,11 +132,14 @@ pub(super) async fn answer(
             doctor(client, all_nodes, &format, |it| text(it, stdout.columns())).await?
         }
         Verb::Stats { all } => {
-            let stats = client.send(GetStats {}).await?;
+            let mut stats = client.send(GetStats {}).await?;
+            if is_short(all) && matches!(format, Format::Table) {
+                stats.walks.retain(|path| path.packets > 0);
+            }
             output::document(&stats, &format, |stats| output::stats(stats, all))?.into()
         }
         Verb::Top { once } => top(client, once, &format).await?.into(),
-        Verb::Graph { network } => graph(client, network, drawing).await?.into(),
+        Verb::Graph { network } => graph(client, network, drawing).await?,
         Verb::Monitor { filter } => monitor::monitor(client, &filter, &format).await?,
         Verb::Explain {
             source,
@@ -267,15 +271,4 @@ async fn doctor(
         ),
         ..Answer::default()
     })
-}
-
-fn completions(shell: Shell) -> anyhow::Result<String> {
-    let shell = match shell {
-        Shell::Bash => clap_complete::Shell::Bash,
-        Shell::Zsh => clap_complete::Shell::Zsh,
-        Shell::Fish => clap_complete::Shell::Fish,
-    };
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Arguments::command(), "overlay", &mut script);
-    String::from_utf8(script).context("BUG: the completion script is not valid UTF-8")
 }

@@ -4,7 +4,11 @@ use std::pin::pin;
 
 use anyhow::bail;
 use futures_util::StreamExt as _;
-use overlay_api::{Client, types::Event};
+use overlay_api::{
+    Client,
+    types::{Event, GetStats, ListNetworks},
+};
+use overlay_model::spelling::likely_word;
 
 use super::Answer;
 use crate::{
@@ -22,6 +26,9 @@ pub(super) async fn monitor(
     format: &Format,
 ) -> anyhow::Result<Answer> {
     let mut events = pin!(client.events().await?);
+    for warning in unknown_values(client, filter).await {
+        warn(&warning);
+    }
     // The first event may take a long time.
     warn(&listening(filter));
     while let Some(event) = events.next().await {
@@ -35,6 +42,46 @@ pub(super) async fn monitor(
         }
     }
     bail!("the agent stopped")
+}
+
+/// Endpoints and services are not checked: they may be about to start.
+async fn unknown_values(client: &Client, filter: &[Term<Event>]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for term in filter {
+        let (known, command) = match term.parts() {
+            ("reason", _) => {
+                let stats = client.send(GetStats {}).await;
+                (
+                    stats.map(|it| it.drops.into_iter().map(|it| it.reason).collect::<Vec<_>>()),
+                    "stats --all",
+                )
+            }
+            ("network", _) => {
+                let networks = client.send(ListNetworks {}).await;
+                (
+                    networks.map(|it| it.into_iter().map(|it| it.name).collect()),
+                    "network ls",
+                )
+            }
+            _ => continue,
+        };
+        warnings.extend(
+            known
+                .ok()
+                .and_then(|known| unknown(term.parts(), &known, command)),
+        );
+    }
+    warnings
+}
+
+fn unknown((key, value): (&str, &str), known: &[String], command: &str) -> Option<String> {
+    let mut known = known.iter().map(String::as_str);
+    let advice = match likely_word(value, known.clone()) {
+        Some(word) => format!("did you mean {word}?"),
+        None => format!("run `overlay {command}` to list them"),
+    };
+    (!known.any(|it| it == value))
+        .then(|| format!("there is no {key} {value}, so no packet will match; {advice}"))
 }
 
 fn listening(filter: &[Term<Event>]) -> String {
@@ -62,6 +109,20 @@ mod tests {
         assert_eq!(listening(&[]), all);
         let some = "waiting for dropped packets with service=shop, network=blue on this node; press Ctrl-C to stop";
         assert_eq!(listening(&terms(&["service=shop", "network=blue"])), some);
+    }
+
+    #[test]
+    fn a_value_that_cannot_match_is_named() {
+        let reasons = ["no-route", "forbidden"].map(str::to_owned);
+        let warning = |value| unknown(("reason", value), &reasons, "stats --all");
+
+        assert_eq!(warning("forbidden"), None);
+        assert!(
+            warning("forbiden")
+                .unwrap()
+                .ends_with("did you mean forbidden?")
+        );
+        assert!(warning("policy").unwrap().contains("`overlay stats --all`"));
     }
 
     #[test]

@@ -68,7 +68,11 @@ pub(super) async fn network(
                     options,
                 })
                 .await?;
-            Ok(output::document(&updated, format, |updated| format!("{}\n", updated.name))?.into())
+            Ok(Answer {
+                text: output::document(&updated, format, |updated| format!("{}\n", updated.name))?,
+                warnings: updated.warnings,
+                ..Answer::default()
+            })
         }
         NetworkCommand::Rm { force, networks } => {
             let ask = async |name| client.send(NetworkRemove { name }).await;

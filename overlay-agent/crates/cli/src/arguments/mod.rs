@@ -1,6 +1,7 @@
 //! The command line's definition, and its conversion to API requests. Doc comments on clap's types are the help text.
 
 mod docker;
+mod examples;
 pub(super) mod network;
 pub(super) mod node;
 mod rules;
@@ -73,6 +74,7 @@ fn inspect_format() -> Arg {
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
     /// Diagnose problems with this node and its cluster, and suggest fixes
+    #[command(after_help = examples::DOCTOR)]
     Doctor {
         /// Show the findings of every node (only on a manager)
         #[arg(long)]
@@ -82,20 +84,23 @@ pub(super) enum Verb {
         all: bool,
     },
     /// Display the status of the cluster and this node
+    #[command(after_help = examples::STATUS)]
     Status {
         /// Also show counters and eBPF maps (default if the output is not a terminal)
         #[arg(short, long)]
         all: bool,
     },
     /// Display a live view of the cluster, its traffic and dropped packets
+    #[command(after_help = examples::TOP)]
     Top {
         /// Print a single snapshot and exit (default if the output is not a terminal)
         #[arg(long)]
         once: bool,
     },
     /// Show whether a packet would be delivered and, if not, why
+    #[command(after_help = examples::EXPLAIN)]
     Explain {
-        /// Source name or IP address
+        /// Source: a service, a task (e.g. "web.1"), a container or an IP address
         #[arg(value_name = "SRC")]
         source: String,
         /// Destination name or IP address, with an optional port (e.g. "192.0.2.1:53/udp")
@@ -106,18 +111,21 @@ pub(super) enum Verb {
         network: Option<String>,
     },
     /// Display a live stream of dropped packets
+    #[command(after_help = examples::MONITOR)]
     Monitor {
         /// Filter packets by endpoint, service, network, reason or address (e.g. "network=blue")
         #[arg(short, long, value_name = "KEY=VALUE")]
         filter: Vec<Term<Event>>,
     },
     /// Display packet, drop and DNS counters
+    #[command(after_help = examples::STATS)]
     Stats {
-        /// Show all counters (default hides those that are zero)
+        /// Also show the counters that are zero (those of paths are always shown if the output is not a terminal)
         #[arg(short, long)]
         all: bool,
     },
     /// List who has connected to whom, on audited networks and wherever rules apply
+    #[command(after_help = examples::FLOWS)]
     Flows {
         /// Only show the flows of this network
         #[arg(long, value_name = "NETWORK", conflicts_with = "suggest")]
@@ -126,7 +134,8 @@ pub(super) enum Verb {
         #[arg(long)]
         suggest: bool,
     },
-    /// Draw a network with its nodes, endpoints and services (--format svg or dot, default svg)
+    /// Draw a network with its nodes, endpoints, services and connections (--format svg or dot, default svg)
+    #[command(after_help = examples::GRAPH)]
     Graph {
         /// Network name or ID
         #[arg(value_name = "NETWORK")]
@@ -150,6 +159,7 @@ pub(super) enum Verb {
     #[command(subcommand)]
     Swarm(SwarmCommand),
     /// Run a command in a new network namespace attached to one or more networks
+    #[command(after_help = examples::RUN)]
     Run(RunArguments),
     /// Attach an existing network namespace to a network
     Attach(AttachArguments),

@@ -39,8 +39,10 @@ pub(crate) enum NetworkCommand {
         networks: Vec<String>,
     },
     /// Create a network
+    #[command(after_help = super::examples::NETWORK_CREATE)]
     Create(CreateArguments),
     /// Change the policy or the direct routing of a network
+    #[command(after_help = super::examples::NETWORK_UPDATE)]
     Update {
         /// Set the option allow-from, allow-to, policy or direct-routing (repeatable), e.g. "policy=audit"
         #[arg(

@@ -44,6 +44,7 @@ pub(crate) enum ServiceCommand {
         services: Vec<String>,
     },
     /// Create a new service (start its tasks with `overlay run --service` or `overlay attach --service`)
+    #[command(after_help = super::examples::SERVICE_CREATE)]
     Create(ServiceCreateArguments),
     /// List the tasks of one or more services
     Ps {
@@ -58,6 +59,7 @@ pub(crate) enum ServiceCommand {
         services: Vec<String>,
     },
     /// Update a service
+    #[command(after_help = super::examples::SERVICE_UPDATE)]
     Update(ServiceUpdateArguments),
     /// Remove one or more services and detach their tasks
     #[command(visible_alias = "remove")]
@@ -81,13 +83,13 @@ pub(crate) struct ServiceCreateArguments {
     #[arg(short, long, value_name = "PORT")]
     pub(crate) publish: Vec<String>,
     /// Resolve the service name to a virtual IP ("vip") or to the task addresses ("dnsrr")
-    #[arg(long, value_name = "MODE", default_value = "vip")]
+    #[arg(long, value_name = "MODE", ignore_case = true, default_value = "vip")]
     pub(crate) endpoint_mode: ModeArgument,
     /// Use this virtual IP (repeatable: one for each network and address family) [default: any free address]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) vip: Vec<IpAddr>,
     /// Prefer the tasks of the client's node ("local"), or keep each client address with one task ("client")
-    #[arg(long, value_name = "MODE")]
+    #[arg(long, value_name = "MODE", ignore_case = true)]
     pub(crate) balance: Option<BalanceArgument>,
     /// Set a service label (repeatable)
     #[arg(short, long, value_name = "NAME[=VALUE]")]
@@ -125,13 +127,13 @@ pub(crate) struct ServiceUpdateArguments {
     #[arg(long, value_name = "NAME")]
     pub(crate) label_rm: Vec<String>,
     /// Resolve the service name to a virtual IP ("vip") or to the task addresses ("dnsrr")
-    #[arg(long, value_name = "MODE")]
+    #[arg(long, value_name = "MODE", ignore_case = true)]
     pub(crate) endpoint_mode: Option<ModeArgument>,
     /// Replace the fixed virtual IPs (repeatable: one for each network and address family); "auto" releases them
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) vip: Vec<VipArgument>,
     /// Prefer the tasks of the client's node ("local"), or keep each client address with one task ("client")
-    #[arg(long, value_name = "MODE")]
+    #[arg(long, value_name = "MODE", ignore_case = true)]
     pub(crate) balance: Option<BalanceArgument>,
     /// Set a service option ("dsr" or "dsr=false")
     #[arg(long, value_name = "NAME[=VALUE]")]

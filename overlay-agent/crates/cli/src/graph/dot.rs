@@ -1,9 +1,10 @@
 //! Renders a picture in Graphviz's DOT language.
 
-use super::picture::{Endpoint, Picture};
+use super::picture::{Endpoint, Figure, Party, Picture};
 use crate::output::memory;
 
-/// Nodes are clusters, services point to their tasks, and double arrows connect endpoints that exchange traffic.
+/// Nodes are clusters, services point to their tasks, double arrows connect endpoints that exchange traffic, and bold
+/// arrows are connections.
 pub(super) fn dot(picture: &Picture) -> String {
     let mut text = format!(
         "digraph {} {{\n  label={};\n  rankdir=LR;\n  node [shape=box, fontname=\"sans-serif\"];\n",
@@ -47,7 +48,30 @@ pub(super) fn dot(picture: &Picture) -> String {
             "endpoint{one} -> endpoint{other} [dir=both, label={label}];"
         ));
     }
+    for connection in &picture.connections {
+        let [source, destination] = connection.ends.each_ref().map(node);
+        let (label, colour) = (
+            quoted(&connection.label),
+            if connection.is_forbidden {
+                "red"
+            } else {
+                "black"
+            },
+        );
+        add(format!(
+            "{source} -> {destination} [style=bold, color={colour}, label={label}];"
+        ));
+    }
     text + "}\n"
+}
+
+/// Graphviz adds a node that it does not know, with its name as the label. The space tells it from all others.
+fn node(party: &Party) -> String {
+    match party.figure {
+        Figure::Service(index) => format!("service{index}"),
+        Figure::Endpoint(number) => format!("endpoint{number}"),
+        Figure::None => quoted(&format!("{} ", party.name)),
+    }
 }
 
 fn label(endpoint: &Endpoint) -> String {

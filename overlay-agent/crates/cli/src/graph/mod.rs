@@ -8,11 +8,11 @@ mod tests;
 
 use overlay_api::{
     Client, ClientError,
-    types::{GetNetwork, GetStatus, GetTraffic},
+    types::{GetNetwork, GetStatus, GetTraffic, ListFlows},
 };
 use picture::Picture;
 
-use super::arguments::invalid;
+use super::{answer::Answer, arguments::invalid};
 
 #[derive(Clone, Copy, Debug)]
 enum Form {
@@ -20,12 +20,12 @@ enum Form {
     Svg,
 }
 
-/// Draws a network with the endpoints of all nodes.
+/// Draws a network with the endpoints and the logged connections of all nodes, and the traffic of this one.
 pub(super) async fn graph(
     client: &Client,
     name: String,
     format: Option<&str>,
-) -> anyhow::Result<String> {
+) -> anyhow::Result<Answer> {
     let form = match format {
         None | Some("svg") => Form::Svg,
         Some("dot") => Form::Dot,
@@ -47,9 +47,24 @@ pub(super) async fn graph(
         Err(ClientError::Refused(_)) => Vec::new(),
         Err(error) => return Err(error.into()),
     };
-    let picture = Picture::new(&network, &talks, &status.node);
-    Ok(match form {
+    let log = client.send(ListFlows {}).await?;
+    let mut picture = Picture::new(&network, &talks, &status.node);
+    picture.add_connections(&network.name, &log.flows);
+    let text = match form {
         Form::Dot => dot::dot(&picture),
         Form::Svg => svg::svg(&picture),
+    };
+    let mut warnings = log.warnings;
+    if picture.connections.is_empty() {
+        warnings.push(format!(
+            "only this node's traffic is drawn: the connections of all nodes are logged where a network policy applies, or after \
+             `overlay network update --opt policy=audit {}`",
+            network.name
+        ));
+    }
+    Ok(Answer {
+        text,
+        warnings,
+        ..Answer::default()
     })
 }

@@ -1,17 +1,20 @@
-//! The format-independent content of a network diagram: nodes, endpoints, services and traffic between endpoints.
+//! The format-independent content of a network diagram: nodes, endpoints, services, connections, and traffic between endpoints.
 
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
-use overlay_api::types::{NetworkContainer, NetworkInfo, Talk};
+use overlay_api::types::{
+    FlowInfo, FlowParty, FlowVerdict, NetworkContainer, NetworkInfo, PartyKind, Talk,
+};
 use overlay_model::count;
 
-use crate::plain::plain;
+use crate::plain::{cut, plain};
 
 /// More would not be legible.
-pub(super) const MOST_NODES: usize = 48;
-pub(super) const MOST_ENDPOINTS: usize = 240;
-pub(super) const MOST_SERVICES: usize = 24;
-pub(super) const MOST_LINKS: usize = 30;
+pub(super) const MAX_NODES: usize = 48;
+pub(super) const MAX_ENDPOINTS: usize = 240;
+pub(super) const MAX_SERVICES: usize = 24;
+pub(super) const MAX_LINKS: usize = 30;
+pub(super) const MAX_CONNECTIONS: usize = 60;
 
 /// A network as it is drawn. Its texts have no control characters.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -22,6 +25,8 @@ pub(super) struct Picture {
     pub(super) services: Vec<Service>,
     /// The busiest ones first.
     pub(super) links: Vec<Link>,
+    /// Those of all nodes, by source and destination.
+    pub(super) connections: Vec<Connection>,
     /// Descriptions of what was omitted.
     pub(super) rest: Vec<String>,
 }
@@ -62,6 +67,34 @@ pub(super) struct Link {
     pub(super) bytes: u64,
 }
 
+/// The logged connections from one party to another.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct Connection {
+    /// The source and the destination.
+    pub(super) ends: [Party; 2],
+    /// Such as `80, 53/udp` or `22 (refused)`.
+    pub(super) label: String,
+    /// Whether a network policy refuses them, or would without the audit.
+    pub(super) is_forbidden: bool,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct Party {
+    pub(super) name: String,
+    pub(super) figure: Figure,
+}
+
+/// What stands for a party in the picture.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Figure {
+    /// The index in [`Picture::services`].
+    Service(usize),
+    /// Its number.
+    Endpoint(usize),
+    /// It is outside the network, has ended, or is not drawn.
+    None,
+}
+
 impl Picture {
     /// `asked` is the local node, which owns the endpoints that name no node.
     pub(super) fn new(network: &NetworkInfo, talks: &[Talk], asked: &str) -> Self {
@@ -78,7 +111,7 @@ impl Picture {
     }
 
     fn add_services(&mut self, network: &NetworkInfo) {
-        let services = network.services.iter().take(MOST_SERVICES);
+        let services = network.services.iter().take(MAX_SERVICES);
         self.services = services
             .map(|(name, service)| Service {
                 name: plain(name),
@@ -93,9 +126,9 @@ impl Picture {
     fn add_hosts(&mut self, network: &NetworkInfo, asked: &str) {
         let services = services_of_tasks(network);
         let mut hosts = containers_by_node(network, asked);
-        let beyond = hosts.split_off(hosts.len().min(MOST_NODES));
+        let beyond = hosts.split_off(hosts.len().min(MAX_NODES));
         let counts: Vec<usize> = hosts.iter().map(|(_, all)| all.len()).collect();
-        let most = fair_share(&counts, MOST_ENDPOINTS);
+        let most = fair_share(&counts, MAX_ENDPOINTS);
         let mut number = 0;
         for (name, containers) in hosts {
             let drawn = containers.iter().take(most);
@@ -141,9 +174,62 @@ impl Picture {
         let links = links.into_iter().map(|(ends, bytes)| Link { ends, bytes });
         self.links = links.collect();
         self.links.sort_by_key(|link| Reverse(link.bytes));
-        let hidden = self.links.len().saturating_sub(MOST_LINKS);
-        self.links.truncate(MOST_LINKS);
+        let hidden = self.links.len().saturating_sub(MAX_LINKS);
+        self.links.truncate(MAX_LINKS);
         self.omit(hidden, "low-traffic link");
+    }
+
+    /// Adds the flows of a network; the busiest ones if they are too many.
+    pub(super) fn add_connections(&mut self, network: &str, flows: &[FlowInfo]) {
+        let mut pairs: BTreeMap<_, (u64, Vec<String>)> = BTreeMap::new();
+        for flow in flows.iter().filter(|flow| flow.network == network) {
+            let verdict = match flow.verdict {
+                FlowVerdict::Allowed | FlowVerdict::Unknown => "",
+                FlowVerdict::Audited => " (audited)",
+                FlowVerdict::Refused => " (refused)",
+            };
+            let (count, ports) = pairs
+                .entry((&flow.source, &flow.destination, verdict))
+                .or_default();
+            *count = count.saturating_add(flow.connections);
+            ports.push(flow.port.to_string());
+        }
+        let mut pairs = Vec::from_iter(pairs);
+        pairs.sort_by_key(|(_, (count, _))| Reverse(*count));
+        self.omit(
+            pairs.len().saturating_sub(MAX_CONNECTIONS),
+            "rare connection",
+        );
+        pairs.truncate(MAX_CONNECTIONS);
+        pairs.sort();
+        let connections = pairs
+            .into_iter()
+            .map(|((source, destination, verdict), (_, ports))| Connection {
+                ends: [self.party(source), self.party(destination)],
+                label: cut(&ports.join(", "), 40) + verdict,
+                is_forbidden: !verdict.is_empty(),
+            });
+        self.connections = connections.collect();
+    }
+
+    fn party(&self, party: &FlowParty) -> Party {
+        let name = plain(&party.name);
+        let mut endpoints = self.hosts.iter().flat_map(|host| &host.endpoints);
+        let figure = match party.kind {
+            PartyKind::Service => self
+                .services
+                .iter()
+                .position(|it| it.name == name)
+                .map(Figure::Service),
+            PartyKind::Container => endpoints
+                .find(|it| it.name == name)
+                .map(|it| Figure::Endpoint(it.number)),
+            PartyKind::Host | PartyKind::Internet | PartyKind::Address => None,
+        };
+        Party {
+            name,
+            figure: figure.unwrap_or(Figure::None),
+        }
     }
 
     /// The title, and what is not drawn.
@@ -202,7 +288,7 @@ fn addresses(container: &NetworkContainer) -> impl Iterator<Item = IpAddr> + use
 
 /// The index of each task's service, by task ID.
 fn services_of_tasks(network: &NetworkInfo) -> BTreeMap<&str, usize> {
-    let drawn = network.services.values().take(MOST_SERVICES).enumerate();
+    let drawn = network.services.values().take(MAX_SERVICES).enumerate();
     let indices = drawn.flat_map(|(index, service)| {
         let tasks = service.tasks.iter();
         tasks.map(move |task| (task.endpoint_id.as_str(), index))

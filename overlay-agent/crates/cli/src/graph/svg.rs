@@ -1,10 +1,11 @@
 //! Renders a picture as SVG.
 //!
 //! Nodes are boxes side by side, with their endpoints in rows. A service has a colour, and its tasks have a stripe of it.
+//! Connections are arrows below the nodes.
 
 use std::collections::BTreeMap;
 
-use super::picture::{Endpoint, Host, Picture, Service};
+use super::picture::{Connection, Endpoint, Figure, Host, Picture, Service};
 use crate::{
     output::memory,
     plain::{cut, width},
@@ -68,6 +69,7 @@ pub(super) fn svg(picture: &Picture) -> String {
         y += height + GAP;
     }
     canvas.links(picture);
+    y = canvas.connections(&picture.connections, y, total_width);
     let height = y - GAP + MARGIN;
     format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{total_width}\" height=\"{height}\" \
@@ -153,6 +155,46 @@ impl Canvas {
         self.text((x + 10, y + 15), "name", &endpoint.name, max_width);
         self.text((x + 10, y + 29), "address", &endpoint.address(), max_width);
         self.positions.insert(endpoint.number, (x + 2, y + height));
+    }
+
+    /// Draws a line for each connection, and returns where the next thing begins.
+    fn connections(&mut self, connections: &[Connection], top: usize, total_width: usize) -> usize {
+        if connections.is_empty() {
+            return top;
+        }
+        let column = (total_width - 2 * MARGIN) / 3;
+        let (start, end) = (MARGIN + column, MARGIN + 2 * column);
+        self.text(
+            (MARGIN, top + 2 * GAP),
+            "host",
+            "Connections on all nodes",
+            total_width,
+        );
+        for (index, connection) in connections.iter().enumerate() {
+            let y = top + GAP + (index + 1) * (LINE + GAP);
+            for (party, x) in connection.ends.iter().zip([MARGIN, end + GAP]) {
+                let service = match party.figure {
+                    Figure::Service(index) => Some(index),
+                    Figure::Endpoint(_) | Figure::None => None,
+                };
+                self.add(&format!(
+                    "<circle cx=\"{}\" cy=\"{y}\" r=\"6\" fill=\"{}\"/>",
+                    x + 6,
+                    colour(service)
+                ));
+                self.text((x + 2 * GAP, y + 4), "name", &party.name, column - 3 * GAP);
+            }
+            let stroke = if connection.is_forbidden {
+                "#d55e00"
+            } else {
+                "#333"
+            };
+            self.add(&format!(
+                "<path fill=\"none\" stroke=\"{stroke}\" d=\"M{start} {y}H{end}m-8 -4l8 4l-8 4\"/>"
+            ));
+            self.text((start + GAP, y - 4), "address", &connection.label, column);
+        }
+        top + (connections.len() + 1) * (LINE + GAP)
     }
 
     /// Draws the links; thickness is proportional to traffic.

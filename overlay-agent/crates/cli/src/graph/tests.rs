@@ -5,13 +5,16 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use overlay_api::{
     fake::{endpoint, network, traffic},
-    types::{NetworkContainer, NetworkInfo, NetworkService, NetworkTask},
+    types::{
+        FlowInfo, FlowParty, FlowVerdict, NetworkContainer, NetworkInfo, NetworkService,
+        NetworkTask, PartyKind,
+    },
 };
 use overlay_model::TaskState;
 
 use super::{
     dot::dot,
-    picture::{MOST_ENDPOINTS, Picture},
+    picture::{MAX_ENDPOINTS, Picture},
     svg::svg,
 };
 
@@ -79,6 +82,53 @@ digraph \"blue 10.1.0.0/24\" {
 }
 
 #[test]
+fn connections_lead_from_party_to_party_with_their_ports() {
+    let party = |name: &str, kind| FlowParty {
+        name: name.to_owned(),
+        kind,
+        stack: None,
+    };
+    let flow = |network: &str, destination, port: &str, verdict| FlowInfo {
+        network: network.to_owned(),
+        source: party("shop", PartyKind::Service),
+        destination,
+        port: port.parse().unwrap(),
+        verdict,
+        connections: 1,
+        last_seen: 0,
+    };
+    let db = party("db", PartyKind::Container);
+    let mut picture = picture(&["web", "client", "db"]);
+
+    picture.add_connections(
+        "blue",
+        &[
+            flow("blue", db.clone(), "5432", FlowVerdict::Allowed),
+            flow("blue", db.clone(), "53/udp", FlowVerdict::Allowed),
+            flow("red", db, "22", FlowVerdict::Allowed),
+            flow(
+                "blue",
+                party("host", PartyKind::Host),
+                "22",
+                FlowVerdict::Refused,
+            ),
+        ],
+    );
+
+    let dot = dot(&picture);
+    assert_eq!(
+        dot.lines()
+            .filter(|line| line.contains("bold"))
+            .collect::<Vec<_>>(),
+        [
+            r#"  service0 -> endpoint2 [style=bold, color=black, label="5432, 53/udp"];"#,
+            r#"  service0 -> "host " [style=bold, color=red, label="22 (refused)"];"#,
+        ]
+    );
+    assert!(svg(&picture).contains(">22 (refused)</text>"));
+}
+
+#[test]
 fn names_stay_inside_their_quotation_marks_and_tags() {
     let picture = picture(&["a\"]; evil -> b\\", "</text><script>&\x1b"]);
 
@@ -99,7 +149,7 @@ fn what_is_too_much_is_counted() {
     let picture = Picture::new(&network_of(&names, 3), &[], "a");
 
     let drawn = picture.hosts.iter().map(|host| host.endpoints.len());
-    assert_eq!(drawn.sum::<usize>(), MOST_ENDPOINTS);
+    assert_eq!(drawn.sum::<usize>(), MAX_ENDPOINTS);
     assert_eq!(picture.hosts[0].caption(), "node-0, 254 more");
     assert!(svg(&picture).contains("(not shown: 760 endpoints)"));
 }

@@ -53,8 +53,8 @@ pub use self::{
     maintenance::{Maintenance, Schedule},
     members::NodeRecord,
     options::{
-        adopt_encrypted, check_direct_routing, check_node_options, encrypted, misspelt_options,
-        only_docker_encrypts, without_effect,
+        adopt_encrypted, check_direct_routing, check_node_options, encrypted, lower_keyword,
+        misspelt_options, only_docker_encrypts, without_effect,
     },
     pool::smallest_free,
     refusal::{ChangeRefusal, RefusalKind},

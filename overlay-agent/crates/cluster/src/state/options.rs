@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 use overlay_model::{
-    ClusterNetwork, SourceCheck, Vni,
+    ClusterNetwork, ClusterService, SourceCheck, Vni,
     policy::{self, Direction},
     rule,
     spelling::likely_option,
@@ -56,6 +56,21 @@ pub fn misspelt_options(
 pub fn adopt_encrypted(options: &mut BTreeMap<String, String>) {
     if let Some(value) = options.get_mut(ENCRYPTED).filter(|it| is_on(it).is_err()) {
         "true".clone_into(value);
+    }
+}
+
+/// Gives a keyword the lower case that nodes of every release read. `encrypted=False` is not one: it encrypts, as with Docker.
+pub fn lower_keyword(option: &str, value: &mut str) {
+    let with_keywords = [
+        ClusterNetwork::MULTICAST,
+        ClusterNetwork::DIRECT_ROUTING,
+        SourceCheck::NAME,
+        policy::MODE,
+        ClusterService::BALANCE,
+        ClusterService::DSR,
+    ];
+    if with_keywords.contains(&option) {
+        value.make_ascii_lowercase();
     }
 }
 

@@ -235,6 +235,10 @@ fn metrics_are_served_only_where_the_file_says() {
     assert_eq!(place("metrics: {}"), None);
     let loopback = place("metrics: {listen: 127.0.0.1}");
     assert_eq!(loopback, "127.0.0.1:9469".parse().ok());
+    assert_eq!(
+        place("metrics: {listen: \":99\"}"),
+        place("metrics: {listen: \"0.0.0.0:99\"}")
+    );
     let all = place("metrics: {listen: \"[::]:99\"}");
     assert_eq!(all, "[::]:99".parse().ok());
 }

@@ -1,6 +1,7 @@
 //! Every metric: its name, its meaning, and where its values come from.
 
 mod agent;
+mod checks;
 mod cluster;
 mod datapath;
 mod gossip;
@@ -34,6 +35,7 @@ fn families(snapshot: &Snapshot) -> Vec<Family> {
         consensus,
         docker_problems,
         problems,
+        checks,
     } = snapshot;
     let mut families = agent::families(process, status);
     if let Some(plane) = plane {
@@ -58,6 +60,9 @@ fn families(snapshot: &Snapshot) -> Vec<Family> {
         "Problems that the agent keeps trying to mend, which `overlay doctor` reports on this node",
         problems.iter().copied(),
     ));
+    if !checks.is_empty() {
+        families.push(checks::family(checks));
+    }
     if !docker_problems.is_empty() {
         families.push(Family::by(
             "kind",

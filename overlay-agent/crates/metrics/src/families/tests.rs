@@ -6,9 +6,10 @@ use std::{
 };
 
 use overlay_api::types::{
-    AttachKind, AuditSummary, Balancing, ClusterStatus, ClusterSummary, ControlCount, DropCount,
-    EncryptionStatus, EndpointTraffic, FlowOwner, GossipStatus, MapUse, Mode, NetworkTraffic,
-    NodeState, ServiceTraffic, Stats, Status, TaskTraffic, Traffic, Volume, WalkCount,
+    AttachKind, AuditSummary, Balancing, CheckVerdict, ClusterStatus, ClusterSummary, ControlCount,
+    DropCount, EncryptionStatus, EndpointTraffic, FlowOwner, GossipStatus, MapUse, Mode,
+    NetworkTraffic, NodeState, ServiceTraffic, Stats, Status, TaskTraffic, Traffic, Volume,
+    WalkCount,
 };
 use overlay_model::{Availability, DnsCounts, Encap, NodeId, Role, ServiceId, TaskState, Vni};
 
@@ -182,6 +183,7 @@ fn snapshot(traffic: Traffic) -> Snapshot {
         }),
         docker_problems: vec![("service", 1)],
         problems: vec![("service", 1)],
+        checks: vec![("firewall".to_owned(), CheckVerdict::Fail); 2],
     }
 }
 
@@ -265,6 +267,8 @@ fn events_are_sorted_into_their_metrics() {
     for line in [
         "overlay_build_info{version=\"0.1.0\"} 1",
         "overlay_table_entries{table=\"endpoints\"} 3",
+        "overlay_doctor_checks{check=\"firewall\",verdict=\"fail\"} 2",
+        "overlay_doctor_checks{check=\"firewall\",verdict=\"ok\"} 0",
         "overlay_packets_total{path=\"local\"} 4",
         "overlay_socket_redirects_total{call=\"connected\"} 9",
         "overlay_gossip_datagrams_total{direction=\"received\"} 11",
@@ -343,6 +347,7 @@ fn a_node_without_a_cluster_has_metrics_too() {
             encryption: None,
             ..status()
         },
+        checks: Vec::new(),
         plane: None,
         certificates: None,
         consensus: None,

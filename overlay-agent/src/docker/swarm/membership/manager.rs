@@ -182,7 +182,7 @@ impl Membership<'_> {
         if !is_younger_than(&first, self.driver.agent.started.elapsed()) {
             // A swarm that was formed by hand may have it.
             self.problems.push(Problem::new(
-                format!("Docker's swarm has the network {}, but this node is not part of an overlay swarm", first.name),
+                format!("Docker's swarm has the network {}, but this node is not part of a cluster yet", first.name),
                 "run `overlay swarm update --follow-docker` on a manager of both swarms; if there is none, run \
                  `overlay swarm init` on this node first",
             ).outage());

@@ -18,17 +18,13 @@ use overlay_model::{
 use crate::{
     docker::{
         ORIGIN,
-        labels::{Labels, PUBLISH, misspelt_rules, option_of},
+        labels::{Labels, PUBLISH, misspelt, option_of},
         service_id,
         service_steps::{DRAIN_S, Step, Wanted},
         swarm::networks::Counterpart,
     },
     problems::Problem,
 };
-
-/// The label with the options that Docker's labels have set, separated by commas. They return to their defaults when those
-/// labels go; options that were set with `overlay service update` stay.
-pub(super) const LABELLED: &str = "overlay.docker.options";
 
 /// What Docker has said.
 pub(super) struct Survey {
@@ -222,7 +218,7 @@ impl Survey {
             return None;
         }
         let mut asked = Labels::read(&service.labels, PublishMode::Ingress);
-        asked.problems.extend(misspelt_rules(&service.labels));
+        asked.problems.extend(misspelt(&service.labels));
         let ports = ports(service, &mut asked);
         let own = unclaimed_addresses(service, fixed, &mut asked.problems);
         let named = asked.problems.iter().cloned();
@@ -256,7 +252,10 @@ impl Survey {
         ];
         let mut removed_labels = BTreeSet::from(optional.map(str::to_owned));
         removed_labels.retain(|label| !labels.contains_key(label));
-        for option in known.into_iter().flat_map(|known| known.listed(LABELLED)) {
+        for option in known
+            .into_iter()
+            .flat_map(|known| known.listed(ClusterService::LABELLED))
+        {
             match option {
                 _ if labelled.contains(&option) => {}
                 "drain" => asked.drain_s = Some(DRAIN_S),
@@ -270,7 +269,7 @@ impl Survey {
                 }
             }
         }
-        labels.insert(LABELLED.to_owned(), labelled.join(","));
+        labels.insert(ClusterService::LABELLED.to_owned(), labelled.join(","));
         Some(Wanted {
             id,
             name: service.name.clone(),

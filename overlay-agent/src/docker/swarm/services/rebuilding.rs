@@ -14,7 +14,7 @@ use overlay_model::{
 };
 use tracing::warn;
 
-use super::plan::{LABELLED, Survey};
+use super::plan::Survey;
 use crate::docker::{service_id, service_steps::DRAIN_S, swarm::networks::Counterpart};
 
 /// One round removes and creates services, and the next gives them their ports and options. The third repeats what another
@@ -24,7 +24,11 @@ const ROUNDS: usize = 3;
 /// Whether all of a service can be read from Docker again. That excludes what `overlay service update` has set, and the networks
 /// that a service is leaving.
 pub(in crate::docker::swarm) fn is_all_dockers(service: &ClusterService) -> bool {
-    let is_labelled = |option: &str| service.listed(LABELLED).any(|it| it == option);
+    let is_labelled = |option: &str| {
+        service
+            .listed(ClusterService::LABELLED)
+            .any(|it| it == option)
+    };
     let is_copied = |label: &String| {
         let mut rules = Direction::BOTH.into_iter();
         label.starts_with(ClusterService::OF_DOCKER)
