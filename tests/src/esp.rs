@@ -1,10 +1,16 @@
 //! Manual ESP between two hosts, with the agent's cipher, key length and replay window.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Result, bail};
 
-use crate::Machine;
+use crate::{Machine, Namespace};
+
+/// Whether the kernel has ESP with this cipher. Leaves a state in `scratch`.
+pub fn is_supported(scratch: &Namespace) -> bool {
+    let address = Ipv4Addr::LOCALHOST.into();
+    scratch.ip(&[state(address, address, 0x1001, "")]).is_ok()
+}
 
 /// The arguments of `ip` that add the state with which `source` encrypts and `destination` decrypts, the same on
 /// both; `further` follows them.

@@ -297,6 +297,10 @@ impl Swarm {
         &self.session
     }
 
+    pub fn session_mut(&mut self) -> &mut Session {
+        &mut self.session
+    }
+
     pub fn underlay(&self) -> &Underlay {
         &self.underlay
     }

@@ -4,7 +4,7 @@ use std::{
     env, fmt,
     fs::{self, File},
     io::{Read as _, Write as _},
-    net::{Ipv4Addr, Shutdown},
+    net::Shutdown,
     os::unix::net::UnixStream,
     path::{Path, PathBuf},
     process::Command,
@@ -58,13 +58,10 @@ pub(crate) struct Kernel {
 
 impl Kernel {
     fn examine(namespace: &Namespace) -> Self {
-        let address = Ipv4Addr::LOCALHOST.into();
         let is_loaded = Path::new("/proc/net/ip_vs").exists();
         Self {
             has_ipvs: is_loaded || process::run(Command::new("modprobe").arg("ip_vs")).is_ok(),
-            has_esp: namespace
-                .ip(&[esp::state(address, address, 0x1001, "")])
-                .is_ok(),
+            has_esp: esp::is_supported(namespace),
         }
     }
 }

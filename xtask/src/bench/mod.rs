@@ -4,7 +4,7 @@ mod agent_use;
 mod applications;
 mod case;
 mod chart;
-mod density;
+pub(crate) mod density;
 mod guest;
 pub(crate) mod interruption;
 mod machine;
@@ -27,13 +27,13 @@ use anyhow::Result;
 use overlay_tests::Binaries;
 
 pub(crate) use self::{
-    case::Case,
-    machine::Placement,
+    case::Location,
+    machine::{Placement, keep_awake},
     measure::Route,
     progress::Progress,
     slices::Slices,
-    subject::{Name, Subject},
-    suite::Suite,
+    statistics::{MIN_RUNS, Series},
+    subject::Subject,
 };
 use crate::{
     build::{self, ToolOptions},
@@ -82,7 +82,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 /// Packages with the testbed's programs.
-pub(crate) const PACKAGES: [&str; 6] = [
+const PACKAGES: [&str; 6] = [
     "bpftool",
     "ethtool",
     "iperf3",

@@ -13,6 +13,8 @@ pub(crate) struct Progress {
     steps: u64,
     done: u64,
     started: Instant,
+    /// Whether steps are printed as lines where there is no terminal.
+    is_logged: bool,
 }
 
 impl Progress {
@@ -30,7 +32,15 @@ impl Progress {
             steps,
             done: 0,
             started: Instant::now(),
+            is_logged: true,
         }
+    }
+
+    /// For steps that only take seconds altogether: prints nothing where there is no terminal.
+    pub(crate) fn on_terminal(steps: u64) -> Self {
+        let mut progress = Self::new(steps);
+        progress.is_logged = false;
+        progress
     }
 
     /// Names the next step.
@@ -39,7 +49,7 @@ impl Progress {
         if let Some(bar) = &self.bar {
             bar.set_position(self.done - 1);
             bar.set_message(what.to_owned());
-        } else {
+        } else if self.is_logged {
             let elapsed = HumanDuration(self.started.elapsed());
             eprintln!("[{}/{}] {what} (after {elapsed})", self.done, self.steps);
         }

@@ -31,7 +31,7 @@ impl Slices {
     };
 
     /// Returns a figure for each network, which has one route, or several if it is dense.
-    pub(super) fn measure(
+    pub(crate) fn measure(
         self,
         traffic: Traffic,
         networks: &[&[Route]],

@@ -121,18 +121,18 @@ const BASELINES: [Name; 11] = [
 ];
 
 #[derive(Clone, Debug)]
-pub(crate) struct Suite {
-    pub(crate) cases: BTreeSet<Case>,
+struct Suite {
+    cases: BTreeSet<Case>,
     /// Runs of each case for each subject.
-    pub(crate) rounds: u32,
+    rounds: u32,
     /// Length of a whole run in seconds.
-    pub(crate) seconds: u32,
-    pub(crate) slices: Slices,
+    seconds: u32,
+    slices: Slices,
     /// Seconds to wait for an idle machine before each case.
-    pub(crate) idle_timeout: u32,
-    pub(crate) placement: Placement,
+    idle_timeout: u32,
+    placement: Placement,
     /// Whether the processors are kept from going idle in whole runs.
-    pub(crate) is_awake: bool,
+    is_awake: bool,
 }
 
 pub(super) fn run(options: &Options) -> Result<()> {
@@ -339,15 +339,6 @@ fn bring_up(
 }
 
 impl Suite {
-    /// Measures and prints the table.
-    pub(crate) fn run(&self, subjects: &[Subject], directory: &Path) -> Result<()> {
-        let mut report = Report::default();
-        self.measure(subjects, directory, &mut report)?;
-        let names: Vec<Name> = subjects.iter().map(|it| it.name).collect();
-        print(&report, &names);
-        Ok(())
-    }
-
     /// Each round has one run of every case.
     fn measure(&self, subjects: &[Subject], directory: &Path, report: &mut Report) -> Result<()> {
         let rounds = self.rounds as usize;

@@ -3,144 +3,75 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use anyhow::{Context, Result};
-use overlay_tests::{
-    Binaries, Container, Host, Session, StaticConfig, Underlay, Wiring,
-    static_config::{Network, Node},
-};
+use overlay_tests::{Binaries, Container, Host, Session, Swarm, Wiring};
 
 use crate::bench::Progress;
 
-/// The two networks. Both have the same subnets, and every host uses the same addresses on both.
+/// The two networks. They have the same subnets, and their containers have the same IPv4 addresses.
 pub(super) const BLUE: &str = "blue";
 pub(super) const RED: &str = "red";
+const SUBNETS: [&str; 3] = ["--subnet=10.1.0.0/24", "--ipv6", "--subnet=fd00:1::/64"];
 
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
-
-const PER_HOST: u8 = 2;
 
 /// A container and its only interface.
 pub(super) struct Member {
     pub(super) container: Container,
-    /// Index of its host.
-    pub(super) host: usize,
-    pub(super) network: &'static str,
     pub(super) v4: Ipv4Addr,
     pub(super) v6: Ipv6Addr,
 }
 
+/// A manager, at least one worker, and a machine outside. Each network has a container on each host.
 pub(super) struct Cluster {
-    members: Vec<Member>,
-    hosts: Vec<Host>,
-    underlay: Underlay,
+    pub(super) blue: Vec<Member>,
+    pub(super) red: Vec<Member>,
+    pub(super) swarm: Swarm,
 }
 
 impl Cluster {
-    /// Starts `count` hosts and attaches their containers.
-    pub(super) fn start(session: &Session, count: u8, binaries: &Binaries) -> Result<Self> {
-        let names = &NAMES[..usize::from(count)];
-        let mut progress =
-            Progress::new(1 + u64::from(count) + u64::from(count) * u64::from(PER_HOST) * 2);
-        progress.step(&format!(
-            "creating {count} hosts and their underlay network"
-        ));
-        let underlay = Underlay::build(session, "host", names, Wiring::default().at_full_speed())?;
-        let config = config(&underlay);
-        let mut cluster = Self {
-            members: Vec::new(),
-            hosts: Vec::new(),
-            underlay,
+    pub(super) fn start(session: Session, hosts: u8, binaries: &Binaries) -> Result<Self> {
+        let mut progress = Progress::on_terminal(2);
+        progress.step("starting the agents");
+        let names = [&NAMES[..hosts.into()], &["outside"]].concat();
+        let wiring = Wiring::default().at_full_speed();
+        let swarm = Swarm::besides(session, wiring, &names, hosts.into(), binaries, "")?;
+        progress.step("attaching the containers");
+        let members = |network| {
+            swarm.network(network, &SUBNETS)?;
+            (0..hosts)
+                .map(|host| Member::attach(&swarm, host, network))
+                .collect::<Result<Vec<_>>>()
         };
-        for machine in cluster.underlay.machines() {
-            progress.step(&format!(
-                "starting the agent on host {} ({})",
-                machine.name,
-                machine.address()
-            ));
-            cluster
-                .hosts
-                .push(Host::start(session, "host", machine, &config, binaries)?);
-        }
-        for (index, host) in cluster.hosts.iter().enumerate() {
-            for network in [BLUE, RED] {
-                for number in 1..=PER_HOST {
-                    let name = format!("{network}-{}{number}", host.name());
-                    progress.step(&format!("attaching container {name}"));
-                    cluster
-                        .members
-                        .push(Member::attach(session, &name, host, index, network)?);
-                }
-            }
-        }
-        drop(progress);
-        for member in &cluster.members {
-            let host = cluster.hosts[member.host].name();
-            println!(
-                "{} on host {host}: {} and {}",
-                member.container.name(),
-                member.v4,
-                member.v6
-            );
-        }
-        Ok(cluster)
+        Ok(Self {
+            blue: members(BLUE)?,
+            red: members(RED)?,
+            swarm,
+        })
     }
 
     pub(super) fn hosts(&self) -> &[Host] {
-        &self.hosts
+        &self.swarm.hosts()[..self.blue.len()]
     }
 
-    /// The containers of `network`, host by host.
-    pub(super) fn members<'a>(&'a self, network: &'a str) -> impl Iterator<Item = &'a Member> + 'a {
-        self.members
-            .iter()
-            .filter(move |member| member.network == network)
-    }
-
-    /// Two of `network`'s containers on the first host, and one on the second.
-    pub(super) fn trio<'a>(&'a self, network: &'a str) -> Result<[&'a Member; 3]> {
-        let mut near = self.members(network).filter(|member| member.host == 0);
-        let mut far = self.members(network).filter(|member| member.host == 1);
-        let mut trio = || Some([near.next()?, near.next()?, far.next()?]);
-        trio().with_context(|| format!("BUG: network {network} has too few containers"))
+    /// The machine that is not part of the cluster, and runs no agent.
+    pub(super) fn outside(&self) -> &Host {
+        &self.swarm[self.blue.len()]
     }
 }
 
 impl Member {
-    fn attach(
-        session: &Session,
-        name: &str,
-        host: &Host,
-        index: usize,
-        network: &'static str,
-    ) -> Result<Self> {
-        let container = Container::new(session, name)?;
-        let attached = container.attach(host, network, &[])?;
-        let v4 = attached.need_v4()?;
+    fn attach(swarm: &Swarm, host: u8, network: &str) -> Result<Self> {
+        let name = format!("{network}-{}", NAMES[usize::from(host)]);
+        let v4 = Ipv4Addr::new(10, 1, 0, 101 + host);
+        let (container, attached) =
+            swarm.guest_with(host.into(), network, &name, &["--ip", &v4.to_string()])?;
         let v6 = attached
             .v6
             .with_context(|| format!("{name} has no IPv6 address"))?;
-        Ok(Self {
-            container,
-            host: index,
-            network,
-            v4,
-            v6,
-        })
+        Ok(Self { container, v4, v6 })
     }
-}
 
-fn config(underlay: &Underlay) -> StaticConfig {
-    let nodes = (1..).zip(underlay.machines()).map(|(number, machine)| {
-        let blocks = [
-            format!("10.1.{number}.0/24"),
-            format!("fd00:1::{number}:0/112"),
-        ];
-        let blocks = blocks.each_ref().map(String::as_str);
-        Node::on(machine).blocks(BLUE, &blocks).blocks(RED, &blocks)
-    });
-    let subnets = ["10.1.0.0/16", "fd00:1::/64"];
-    let networks = vec![
-        Network::new(BLUE, 4096, &subnets),
-        Network::new(RED, 4097, &subnets),
-    ];
-    StaticConfig::new(nodes.collect(), networks)
+    pub(super) fn name(&self) -> &str {
+        self.container.name()
+    }
 }

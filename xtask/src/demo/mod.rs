@@ -2,18 +2,30 @@
 
 mod checks;
 mod cluster;
-mod comparison;
+mod density;
+mod failures;
+mod networks;
+mod security;
 mod service;
+mod speed;
+
+use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use overlay_tests::{Binaries, Session, nginx, session};
 
-use self::{checks::Checks, cluster::Cluster};
+use self::{
+    checks::{Checks, heading},
+    cluster::Cluster,
+    service::Web,
+};
 use crate::{
-    bench::{PACKAGES, interruption},
+    bench::interruption,
     build::{self, ToolOptions},
     packages, privileges, process, workspace,
 };
+
+const PACKAGES: [&str; 4] = ["iproute2", "iputils-ping", "nftables", nginx::PACKAGE];
 
 /// Name of the session, and so of every namespace: `ovl-demo-…`.
 const SESSION: &str = "demo";
@@ -38,7 +50,7 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     if options.clean {
-        let existed = session::remove(SESSION)? | session::remove(service::SESSION)?;
+        let existed = session::remove(SESSION)?;
         println!(
             "{}",
             if existed {
@@ -49,16 +61,58 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         );
         return Ok(());
     }
-    let mut wanted = PACKAGES.to_vec();
-    wanted.push(nginx::PACKAGE);
     privileges::check()?;
-    packages::check(&wanted, options.tooling.install())?;
+    packages::check(&PACKAGES, options.tooling.install())?;
     let (binaries, installed) = process::join(
         || build::prebuilt_or(&options.tooling, build::debug),
-        || packages::ensure(&wanted, options.tooling.install()),
+        || packages::ensure(&PACKAGES, options.tooling.install()),
     );
     let binaries = installed.and(binaries)?;
-    let failed = interruption::interruptible(|| show(options, &binaries))?;
+    interruption::interruptible(|| show(options, &binaries))
+}
+
+fn show(options: &Options, binaries: &Binaries) -> Result<()> {
+    if session::is_kept(SESSION) {
+        println!("removing the demo left running by an earlier --keep");
+    }
+    let begun = Instant::now();
+    heading(&format!(
+        "A cluster of {} hosts on this machine. Hosts and containers are network namespaces; agents and packets are real.",
+        options.hosts
+    ));
+    let mut cluster = Cluster::start(Session::open(SESSION)?, options.hosts, binaries)?;
+    let mut checks = Checks::default();
+    heading("Networks");
+    networks::show(&cluster, &mut checks)?;
+    heading("Services");
+    let web = Web::start(&cluster)?;
+    web.show(&cluster, &mut checks)?;
+    heading("Security");
+    security::show(&cluster, &web, &mut checks)?;
+    heading("Speed between containers on two hosts");
+    speed::show(&cluster)?;
+    heading("Density");
+    let dense = density::show(&cluster, &mut checks)?;
+    heading("Failures");
+    failures::show(&mut cluster, &web, &mut checks)?;
+
+    let Checks { passed, failed } = checks;
+    let seconds = begun.elapsed().as_secs();
+    heading(&format!(
+        "{passed} of {} checks passed, in {seconds} s.",
+        passed + failed
+    ));
+    drop(dense);
+    if options.keep {
+        cluster.swarm.session_mut().keep()?;
+        print_commands(&cluster);
+        // Their drop would stop the agents and tasks, and remove the namespaces.
+        std::mem::forget((cluster, web));
+    } else {
+        println!(
+            "Next, try it with Docker Swarm: docs/tutorial.md. To explore this cluster, run `cargo xtask demo --keep`."
+        );
+    }
     ensure!(
         failed == 0,
         "{failed} of the demo's checks failed; see the lines marked ✗"
@@ -66,50 +120,21 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Returns the number of failed checks.
-fn show(options: &Options, binaries: &Binaries) -> Result<u32> {
-    if session::is_kept(SESSION) {
-        println!("removing the demo left running by an earlier --keep");
-    }
-    let mut session = Session::open(SESSION)?;
-    let cluster = Cluster::start(&session, options.hosts, binaries)?;
-    let mut checks = Checks::default();
-    checks.everyone_answers(&cluster)?;
-    checks.networks_are_isolated(&session, &cluster)?;
-    checks.bulk_data_flows(&session, &cluster)?;
-    println!();
-    comparison::show(&session, &cluster)?;
-    service::show(binaries, &mut checks)?;
-    if options.keep {
-        session.keep()?;
-        println!("{}", usage_hints(&cluster));
-        // Its drop would stop the agents and remove the namespaces.
-        std::mem::forget(cluster);
-    }
-    Ok(checks.failed())
-}
-
-fn usage_hints(cluster: &Cluster) -> String {
-    let mut text = "\nThe demo is still running. Try these commands as root:\n".to_owned();
-    let mut add = |line: String| text = format!("{text}  {line}\n");
-    if let [one, .., other] = cluster.members(cluster::BLUE).collect::<Vec<_>>()[..] {
-        add(format!(
-            "nsenter --net={} ping {}    # from {} to {}",
-            one.container.namespace().path().display(),
-            other.v4,
-            one.container.name(),
-            other.container.name(),
-        ));
-    }
-    for host in cluster.hosts() {
-        add(format!(
-            "{} --run-dir {} status    # host {}; also try doctor, stats, endpoint ls, explain A B",
-            workspace::relative(&host.binaries().cli),
-            host.run_dir().display(),
-            host.name(),
-        ));
-    }
-    add("ip netns list    # list all hosts and containers".to_owned());
-    add("cargo xtask demo --clean    # remove the demo".to_owned());
-    text
+fn print_commands(cluster: &Cluster) {
+    let (manager, from, to) = (&cluster.hosts()[0], &cluster.blue[0], &cluster.blue[1]);
+    println!(
+        "The cluster is still running. Try these commands as root:
+  alias overlay='{} --run-dir {}'
+  overlay doctor --all-nodes
+  overlay explain {to} {}:80    # why the policy refuses this connection
+  nsenter --net={} ping {}    # from {from} to {to}
+  cargo xtask demo --clean    # remove the cluster",
+        workspace::relative(&manager.binaries().cli),
+        manager.run_dir().display(),
+        service::NAME,
+        from.container.namespace().path().display(),
+        to.v4,
+        from = from.name(),
+        to = to.name(),
+    );
 }

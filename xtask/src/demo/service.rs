@@ -1,158 +1,109 @@
-//! The last part of the demo: a service with five tasks on three hosts behind a published port, and a host that
-//! fails.
+//! A service with nginx tasks on all hosts, behind a virtual IP and a published port.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::net::SocketAddr;
 
 use anyhow::Result;
 use overlay_tests::{
-    Binaries, Nginx, Service, Session, Swarm, Wiring, interrupt,
-    service::{await_service, cut_off, published},
-    traffic::{Record, Target},
+    Host, Nginx, Service,
+    service::{await_service, published, resolve},
+    traffic::Target,
 };
 
-use super::checks::Checks;
-use crate::bench::Progress;
+use super::{
+    checks::Checks,
+    cluster::{BLUE, Cluster, Member},
+};
 
-/// Name of the session, and so of every namespace: `ovl-demoservice-…`.
-pub(super) const SESSION: &str = "demoservice";
-
-/// The last one is outside: it is the client, and its agent is in no swarm.
-const NAMES: [&str; 4] = ["a", "b", "c", "outside"];
-const OUTSIDE: usize = 3;
-
-/// Hosts of the tasks; the host of the last two fails.
-const TASK_HOSTS: [usize; 5] = [0, 0, 1, 2, 2];
-const VICTIM: usize = 2;
-
+pub(super) const NAME: &str = "web";
 const PORT: u16 = 8080;
+const TASKS_PER_HOST: usize = 2;
+
+/// Requests to each address, and the clients that make them.
 const REQUESTS: u32 = 1000;
+const CLIENTS: u32 = 4;
 
-/// How long after a host's failure requests may fail.
-const BOUND: Duration = Duration::from_secs(3);
-
-/// Runs this part, and counts failed checks.
-pub(super) fn show(binaries: &Binaries, checks: &mut Checks) -> Result<()> {
-    println!("\nA service with five tasks on three hosts, published on port {PORT}");
-    let mut progress = Progress::new(2 + TASK_HOSTS.len() as u64);
-    progress.step("creating a swarm of three hosts");
-    let session = Session::open(SESSION)?;
-    let swarm = Swarm::besides(
-        session,
-        Wiring::default().at_full_speed(),
-        &NAMES,
-        OUTSIDE,
-        binaries,
-        "",
-    )?;
-    progress.step("creating the network and the service");
-    swarm[0].overlay(&["network", "create", "web-net"])?;
-    let publish = format!("published={PORT},target=80");
-    let options = ["--network", "web-net", "--publish", &publish];
-    let mut service = Service::create(&swarm, "web", &options)?;
-    for index in TASK_HOSTS {
-        progress.step(&format!("starting a task on host {}", swarm[index].name()));
-        service.start_task(index)?;
-    }
-    service.await_running(TASK_HOSTS.len())?;
-    drop(progress);
-
-    let outside =
-        |index: usize| Target::http(swarm[OUTSIDE].namespace(), published(&swarm[index], PORT));
-    for index in 0..OUTSIDE {
-        await_service(&outside(index))?;
-    }
-    spread(&outside, &swarm, &service, checks)?;
-    host_failure(&outside, &swarm, checks)
+pub(super) struct Web {
+    tasks: Vec<Nginx>,
+    pub(super) vip: SocketAddr,
 }
 
-/// Every host balances requests over all tasks.
-fn spread(
-    outside: &impl Fn(usize) -> Target,
-    swarm: &Swarm,
-    service: &Service<'_>,
-    checks: &mut Checks,
-) -> Result<()> {
-    let mut answers: BTreeMap<String, u32> = BTreeMap::new();
-    for index in 0..OUTSIDE {
-        let record = outside(index).request_concurrently(REQUESTS, 4)?;
-        let all = record.attempts().len();
-        let failed = record.failures().count();
+impl Web {
+    pub(super) fn start(cluster: &Cluster) -> Result<Self> {
+        let publish = format!("--publish={PORT}:80");
+        let mut service = Service::create(&cluster.swarm, NAME, &["--network", BLUE, &publish])?;
+        let hosts: Vec<usize> = (0..cluster.hosts().len()).collect();
+        service.start_tasks(&hosts.repeat(TASKS_PER_HOST))?;
+        let vip = service.vip(0, BLUE)?;
+        Ok(Self {
+            tasks: service.into_tasks(),
+            vip,
+        })
+    }
+
+    pub(super) fn asked_by(&self, client: &Member) -> Target {
+        Target::http(client.container.namespace(), self.vip)
+    }
+
+    pub(super) fn show(&self, cluster: &Cluster, checks: &mut Checks) -> Result<()> {
+        let tasks = self.tasks.len();
+        let listed = resolve(&cluster.hosts()[0], BLUE, &format!("tasks.{NAME}"))?;
+        let listed = listed.iter().filter(|it| it.is_ipv4()).count();
         checks.check(
-            failed == 0 && record.answers().len() == TASK_HOSTS.len(),
+            listed == tasks,
             &format!(
-                "port {PORT} on host {}: {} of {all} requests answered by {} tasks",
-                swarm[index].name(),
-                all - failed,
-                record.answers().len()
+                "Service discovery: {NAME} resolves to the virtual IP {}, and tasks.{NAME} to {listed} nginx tasks",
+                self.vip.ip()
             ),
         );
-        for (task, count) in record.answers() {
-            *answers.entry(task.to_owned()).or_default() += count;
-        }
+        let at_vip = self.asked_by(&cluster.blue[0]);
+        self.balancing("Load balancing", &[at_vip], checks)?;
+        let hosts = cluster.hosts().iter();
+        let at_ports: Vec<_> = hosts.map(|host| from_outside(cluster, host)).collect();
+        let label = format!("Published port {PORT}, on every host");
+        self.balancing(&label, &at_ports, checks)?;
+        self.client_ip(cluster, checks)
     }
-    let whole: u32 = answers.values().sum();
-    for (task, index) in service.tasks().iter().zip(TASK_HOSTS) {
-        let count = answers.get(task.name()).copied().unwrap_or_default();
-        println!(
-            "    {} on host {}: {count} requests, {:.1} %",
-            task.name(),
-            swarm[index].name(),
-            f64::from(count) * 100.0 / f64::from(whole.max(1))
+
+    /// Each target must spread its requests over all tasks.
+    fn balancing(&self, label: &str, targets: &[Target], checks: &mut Checks) -> Result<()> {
+        let (mut sent, mut answered, mut tasks) = (0, 0, self.tasks.len());
+        for target in targets {
+            await_service(target)?;
+            let record = target.request_concurrently(REQUESTS, CLIENTS)?;
+            sent += record.attempts().len();
+            answered += record.attempts().len() - record.failures().count();
+            tasks = tasks.min(record.answers().len());
+        }
+        checks.check(
+            answered == sent && tasks == self.tasks.len(),
+            &format!(
+                "{label}: {answered} of {sent} requests are answered, by {tasks} of {} tasks",
+                self.tasks.len()
+            ),
         );
+        Ok(())
     }
-    let own = swarm[OUTSIDE].machine().address();
-    let mut seen = 0;
-    let mut as_itself = 0;
-    for request in service.tasks().iter().map(Nginx::requests) {
-        for request in request? {
-            seen += 1;
-            as_itself += usize::from(request.client == own);
+
+    fn client_ip(&self, cluster: &Cluster, checks: &mut Checks) -> Result<()> {
+        let address = cluster.outside().machine().address();
+        let (mut logged, mut kept) = (0, 0);
+        for task in &self.tasks {
+            let mut requests = task.requests()?;
+            requests.retain(|it| it.client != cluster.blue[0].v4);
+            logged += requests.len();
+            kept += requests.iter().filter(|it| it.client == address).count();
         }
+        checks.check(
+            logged > 0 && kept == logged,
+            &format!(
+                "Client IP: nginx logs the real client, {address}, for {kept} of {logged} requests to that port"
+            ),
+        );
+        Ok(())
     }
-    checks.check(
-        seen > 0 && seen == as_itself,
-        &format!("the tasks see the real client address {own} in {as_itself} of {seen} requests"),
-    );
-    Ok(())
 }
 
-/// Cuts a host off during requests.
-fn host_failure(
-    outside: &impl Fn(usize) -> Target,
-    swarm: &Swarm,
-    checks: &mut Checks,
-) -> Result<()> {
-    let mut target = outside(0);
-    target.timeout = Duration::from_millis(500);
-    let load = target.load(4, Duration::from_millis(5));
-    interrupt::pause(Duration::from_secs(1))?;
-    let begun = Instant::now();
-    cut_off(swarm, VICTIM)?;
-    interrupt::pause(BOUND * 3)?;
-    let record = load.stop()?;
-
-    let outage = record.outage(begun);
-    let later = record.since(begun + BOUND);
-    checks.check(
-        outage <= BOUND && all_succeeded(&later),
-        &format!(
-            "host {} goes down: requests fail for {} ms; after {} s, {} of {} requests fail",
-            swarm[VICTIM].name(),
-            outage.as_millis(),
-            BOUND.as_secs(),
-            later.failures().count(),
-            later.attempts().len()
-        ),
-    );
-    for (task, count) in later.answers() {
-        println!("    {task} served {count} of these requests");
-    }
-    Ok(())
-}
-
-fn all_succeeded(record: &Record) -> bool {
-    !record.attempts().is_empty() && record.failures().next().is_none()
+/// Requests from outside the cluster to the published port of `host`.
+pub(super) fn from_outside(cluster: &Cluster, host: &Host) -> Target {
+    Target::http(cluster.outside().namespace(), published(host, PORT))
 }

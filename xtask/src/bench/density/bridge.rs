@@ -1,7 +1,5 @@
 //! The kernel's bridge, whose port numbers have ten bits.
 
-use std::fmt::Write;
-
 use anyhow::{Context, Result, ensure};
 use overlay_tests::Session;
 use serde_json::Value;
@@ -9,9 +7,19 @@ use serde_json::Value;
 /// One more than a bridge accepts.
 const PORTS: u32 = 1024;
 
-/// Adds ports to a bridge until it refuses one, and prints which.
 pub(super) fn show(session: &Session) -> Result<()> {
     eprintln!("adding {PORTS} ports to a Linux bridge …");
+    let (accepted, rejection) = capacity(session)?;
+    let rejection = rejection.map(|error| format!("; port {} was rejected: {error}", accepted + 1));
+    println!(
+        "the Linux bridge accepted {accepted} ports{}",
+        rejection.unwrap_or_default()
+    );
+    Ok(())
+}
+
+/// Adds ports to a bridge until it refuses one. Returns how many it has accepted, and the kernel's error.
+pub(crate) fn capacity(session: &Session) -> Result<(u32, Option<String>)> {
     let namespace = session.namespace("bridge")?;
     let mut pairs = vec!["link add br0 type bridge".to_owned()];
     pairs.extend((1..=PORTS).map(|port| format!("link add a{port} type veth peer name b{port}")));
@@ -28,16 +36,10 @@ pub(super) fn show(session: &Session) -> Result<()> {
         (accepted < PORTS) == rejection.is_some(),
         "unexpected result with {accepted} bridge ports: {rejection:?}"
     );
-    let mut message = String::new();
-    if let Some(rejection) = rejection {
+    let error = rejection.map(|rejection| {
         let root = format!("{:#}", rejection.root_cause());
-        let line = root
-            .lines()
-            .find_map(|line| line.split_once("answers: "))
-            .map_or(root.as_str(), |(_, error)| error);
-        write!(message, "; port {} was rejected: {line}", accepted + 1)
-            .context("could not format the kernel's error")?;
-    }
-    println!("the Linux bridge accepted {accepted} ports{message}");
-    Ok(())
+        let answer = root.lines().find_map(|line| line.split_once("answers: "));
+        answer.map_or(root.as_str(), |(_, error)| error).to_owned()
+    });
+    Ok((accepted, error))
 }

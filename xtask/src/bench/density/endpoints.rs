@@ -104,7 +104,7 @@ impl Hosts {
             }
             interrupt::check()?;
             let started = Instant::now();
-            let address = self.attach(&namespace, &format!("c{number}"))?;
+            let address = attach(&self.near_host, NETWORK, &namespace, &format!("c{number}"))?;
             report.add(
                 subject,
                 "attach",
@@ -122,20 +122,6 @@ impl Hosts {
             Process::agent_of(&self.near_host)?.resident_megabytes()?,
         );
         Ok(())
-    }
-
-    fn attach(&self, namespace: &Namespace, name: &str) -> Result<Ipv4Addr> {
-        let request = json!({ "netns": namespace.path(), "network": NETWORK, "name": name });
-        let response = self
-            .near_host
-            .api()
-            .post("/endpoints", &request)
-            .with_context(|| {
-                let log = self.near_host.log_tail();
-                format!("could not attach {name}; last lines of the agent's log:\n{log}")
-            })?;
-        ipv4_address(&response)
-            .with_context(|| format!("no IPv4 address in the response for {name}: {response}"))
     }
 
     /// Pings every endpoint from the first one and from the other host. All must respond.
@@ -182,6 +168,22 @@ impl Hosts {
         };
         (&self.subject, route)
     }
+}
+
+/// Attaches a namespace through the API, which saves starting a process. Returns its address.
+pub(crate) fn attach(
+    host: &Host,
+    network: &str,
+    namespace: &Namespace,
+    name: &str,
+) -> Result<Ipv4Addr> {
+    let request = json!({ "netns": namespace.path(), "network": network, "name": name });
+    let response = host.api().post("/endpoints", &request).with_context(|| {
+        let log = host.log_tail();
+        format!("could not attach {name}; last lines of the agent's log:\n{log}")
+    })?;
+    ipv4_address(&response)
+        .with_context(|| format!("no IPv4 address in the response for {name}: {response}"))
 }
 
 /// Two sweeps need two neighbour entries for each endpoint.

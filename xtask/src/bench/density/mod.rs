@@ -1,7 +1,7 @@
 //! `cargo xtask bench density`: thousands of endpoints of one network on one host, and a million on others.
 
-mod bridge;
-mod endpoints;
+pub(crate) mod bridge;
+pub(crate) mod endpoints;
 mod remote;
 
 use anyhow::Result;

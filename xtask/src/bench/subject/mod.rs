@@ -316,11 +316,6 @@ impl Subject {
         })
     }
 
-    /// A subject whose resources the caller keeps.
-    pub(crate) fn running(name: Name, remote: Route, local: Route) -> Self {
-        Self::new(name, ((), remote, local))
-    }
-
     /// Its ends at `location`, if it has that.
     pub(crate) fn routes(&self, location: Location) -> Option<&[Route]> {
         self.routes.get(&location).map(Vec::as_slice)
