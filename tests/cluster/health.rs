@@ -197,7 +197,7 @@ fn nodes_whose_data_directories_are_removed_come_back_as_advised() {
     swarm.network("blue", &[]).expect("a network");
     for (place, before) in [(1, "overlay swarm leave"), (0, "overlay swarm backup")] {
         fs::remove_dir_all(swarm[place].data_dir()).expect("removed");
-        let advice = failure(&swarm[place], "will lose its swarm membership");
+        let advice = failure(&swarm[place], "will lose its cluster membership");
 
         follow(&swarm, place, &advice, before);
         swarm.host_mut(place).restart_agent().expect("a restart");

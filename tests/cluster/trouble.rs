@@ -53,7 +53,7 @@ fn status_and_doctor_say_what_is_wrong_with_the_swarm() {
     await_messages(
         &swarm[0],
         "2 managers",
-        "if either fails, the swarm cannot be changed",
+        "if either fails, the cluster cannot be changed",
     );
     swarm[0]
         .overlay(&["node", "promote", "c"])

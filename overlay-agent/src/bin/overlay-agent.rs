@@ -203,7 +203,7 @@ fn check(file: &Path, format: LogFormat) -> ExitCode {
         Ok(settings) => {
             let kind = match settings.cluster {
                 Cluster::Static(_) => "a static cluster",
-                Cluster::Swarm(_) => "a swarm",
+                Cluster::Swarm(_) => "a cluster with managers",
             };
             let line = format!(
                 "{} is a valid configuration for {kind} (host {})\n",
@@ -301,7 +301,7 @@ fn uninstall(arguments: &Arguments, extent: Extent) -> anyhow::Result<()> {
         .map(|object| format!("removed {object}\n"));
     let kept = done.kept.iter().map(|directory| {
         format!(
-            "kept {}: it contains a manager's log, with the swarm's state and keys. Delete it when you no longer need \
+            "kept {}: it contains a manager's log, with the cluster's state and keys. Delete it when you no longer need \
              it, or run `overlay-agent uninstall --force`\n",
             directory.display()
         )

@@ -146,7 +146,7 @@ impl DockerDriver {
         if self.agent.is_resuming() {
             let resumed = planes.wait_for(Option::is_some).map(drop);
             if !self.wait_for_start(resumed).await {
-                debug!("Docker sent a request before this node rejoined its swarm");
+                debug!("Docker sent a request before this node rejoined its cluster");
             }
         }
         self.present_plane()

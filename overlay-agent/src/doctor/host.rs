@@ -90,7 +90,7 @@ pub(crate) fn data_directory(data_dir: &Path) -> Check {
         fail(
             NAME,
             format!(
-                "{path} was removed: this host will lose its swarm membership and its endpoints when the agent \
+                "{path} was removed: this host will lose its cluster membership and its endpoints when the agent \
                  restarts"
             ),
             format!(

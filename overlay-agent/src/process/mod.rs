@@ -204,13 +204,13 @@ async fn start_swarm(
     }
     lifecycle.try_resume().await;
     let (running, stopping) = (Arc::clone(&lifecycle), Arc::clone(&lifecycle));
-    tasks.spawn("swarm lifecycle", async move { running.run().await });
+    tasks.spawn("cluster lifecycle", async move { running.run().await });
     tasks.spawn(
         "swarm",
         async move { failures.recv().await.map_or(Ok(()), Err) },
     );
     let cancel = tasks.token();
-    tasks.spawn_graceful("swarm shutdown", async move {
+    tasks.spawn_graceful("cluster shutdown", async move {
         cancel.cancelled().await;
         stopping.shut_down().await;
     });

@@ -49,7 +49,7 @@ pub struct Uninstalled {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 enum Loss {
     #[error(
-        "this node is the last manager of its swarm, so the swarm would be lost (nodes: {nodes}, networks: \
+        "this node is the last manager of its cluster, so the cluster would be lost (nodes: {nodes}, networks: \
          {networks}, services: {services}); start the agent and run `overlay swarm backup FILE` or promote another \
          node, or use --keep-data to keep the data, or --force to delete it"
     )]
@@ -60,7 +60,7 @@ enum Loss {
         services: usize,
     },
     #[error(
-        "this node is one of two managers, so the swarm would lose its quorum; start the agent and run `overlay \
+        "this node is one of two managers, so the cluster would lose its quorum; start the agent and run `overlay \
          swarm leave`, or use --keep-data to keep the data, or --force to delete it"
     )]
     Majority,

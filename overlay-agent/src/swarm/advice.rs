@@ -6,7 +6,7 @@ use overlay_config::DockerSettings;
 use overlay_model::{ClusterView, NodeId, Role};
 
 const RESTORE: &str = "run `overlay swarm init --restore FILE` on this node with a backup; if you have no backup, \
-                       run `overlay swarm leave --force` on every node and create a new swarm";
+                       run `overlay swarm leave --force` on every node and create a new cluster";
 
 /// The warning of `overlay swarm init` on a host whose Docker has the plugin.
 pub(crate) const BY_HAND: &str = "this cluster does not follow Docker Swarm: Docker's other nodes do not join it \
@@ -61,7 +61,7 @@ pub(super) fn lost_identity(name: &str, is_manager: bool) -> String {
 pub(super) fn moved_state(path: Option<PathBuf>) -> Vec<String> {
     let warn = |path: PathBuf| {
         format!(
-            "this host's previous manager state was moved to {}; it contains that swarm's keys, so delete it when \
+            "this host's previous manager state was moved to {}; it contains that cluster's keys, so delete it when \
              you no longer need it",
             path.display()
         )

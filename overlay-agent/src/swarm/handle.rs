@@ -102,7 +102,7 @@ impl Handle {
     pub(crate) fn report(&self, endpoint: String, state: TaskState) {
         let event = SwarmEvent::Reported(endpoint, state);
         if self.swarm_events.send(event).is_err() {
-            tracing::trace!("health report dropped: the swarm controller has stopped");
+            tracing::trace!("health report dropped: the cluster controller has stopped");
         }
     }
 
@@ -119,7 +119,7 @@ impl Handle {
             .send(SwarmEvent::Resume(endpoint))
             .is_err()
         {
-            tracing::trace!("endpoint not resumed: the swarm controller has stopped");
+            tracing::trace!("endpoint not resumed: the cluster controller has stopped");
         }
     }
 
@@ -150,7 +150,7 @@ impl AttachPermit {
 impl Drop for AttachPermit {
     fn drop(&mut self) {
         if self.swarm_events.send(SwarmEvent::Done(self.vni)).is_err() {
-            tracing::trace!("attach permit not returned: the swarm controller has stopped");
+            tracing::trace!("attach permit not returned: the cluster controller has stopped");
         }
     }
 }

@@ -190,7 +190,7 @@ pub(super) async fn start(
     tasks.spawn("relay::receive", incoming);
     let watcher = watcher::forward(views, view, gossip.clone(), events, names);
     tasks.spawn("watcher", watcher);
-    info!(node = %local.node, manager = local.is_manager, "running as a swarm member");
+    info!(node = %local.node, manager = local.is_manager, "running as a cluster member");
     let access = Access {
         local: local.clone(),
         node,

@@ -33,7 +33,7 @@ pub(crate) async fn watch(data_dir: PathBuf, interval: Duration) {
     }
     error!(
         directory = %data_dir.display(),
-        "the data directory was removed; this node will lose its endpoints and any swarm membership when the agent \
+        "the data directory was removed; this node will lose its endpoints and any cluster membership when the agent \
          restarts; run `overlay doctor` for recovery steps"
     );
     pending::<()>().await;

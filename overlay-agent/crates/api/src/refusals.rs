@@ -13,7 +13,7 @@ pub fn not_in_swarm() -> ApiError {
 
 /// The node is a swarm member but has not been able to resume since the agent started.
 pub fn not_resumed() -> ApiError {
-    ApiError::unavailable("this node has not rejoined its swarm yet").with_help(format!(
+    ApiError::unavailable("this node has not rejoined its cluster yet").with_help(format!(
         "{} for the cause; the agent retries every few seconds",
         check_log()
     ))
@@ -27,7 +27,7 @@ pub fn locked() -> ApiError {
 
 pub fn already_in_swarm() -> ApiError {
     ApiError::conflict("This node is already part of a swarm")
-        .with_help("run `overlay swarm leave` before creating or joining another swarm")
+        .with_help("run `overlay swarm leave` before creating or joining another cluster")
 }
 
 /// A swarm request on a node of a static cluster.

@@ -75,7 +75,7 @@ fn free(call: &RequestPool, pools: &[Pool], used: &[IpNet]) -> Result<IpNet, Api
             .prefix_length()
             .map(|length| format!(" of size /{length}"));
         ApiError::conflict(format!(
-            "the swarm's address pools have no free {} subnet{}",
+            "the cluster's address pools have no free {} subnet{}",
             family.name(),
             size.unwrap_or_default()
         ))
@@ -117,11 +117,11 @@ mod tests {
             (json!({"Pool": "10.9.0.0/24"}), "10.9.0.0/24"),
             (
                 json!({"Pool": "0.0.0.0/8"}),
-                "the swarm's address pools have no free IPv4 subnet of size /8",
+                "the cluster's address pools have no free IPv4 subnet of size /8",
             ),
             (
                 json!({"Pool": "0.0.0.0/32"}),
-                "the swarm's address pools have no free IPv4 subnet of size /32",
+                "the cluster's address pools have no free IPv4 subnet of size /32",
             ),
         ] {
             assert_eq!(offer(&mut offers, call, now), expected);

@@ -618,7 +618,7 @@ impl<'a> Containers<'a> {
             && !endpoints.is_empty()
             && let Err(error) = swarm.drain(endpoints).await
         {
-            debug!(%error, "could not drain endpoints: the node is leaving the swarm");
+            debug!(%error, "could not drain endpoints: the node is leaving the cluster");
         }
     }
 

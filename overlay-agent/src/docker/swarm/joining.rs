@@ -34,7 +34,7 @@ pub(in crate::docker) enum Waited {
 
 impl Waited {
     pub(in crate::docker) fn or_refuse(self, driver: &DockerDriver) -> Result<(), ApiError> {
-        const WHAT: &str = "this node has not joined the overlay swarm yet";
+        const WHAT: &str = "this node has not joined the overlay cluster yet";
         if self == Self::Member {
             return Ok(());
         }

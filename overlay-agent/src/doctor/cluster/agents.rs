@@ -14,7 +14,7 @@ const MAX_CLOCK_OFFSET: u64 = 5;
 pub(super) fn copies(report: &Report) -> Vec<Check> {
     const NAME: &str = "copies";
     const REMEDY: &str =
-        "run `overlay swarm leave --force` on each duplicate, then join it to the swarm again";
+        "run `overlay swarm leave --force` on each duplicate, then join it to the cluster again";
     let duplicates = report
         .managing
         .iter()

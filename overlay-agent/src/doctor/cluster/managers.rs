@@ -59,7 +59,7 @@ fn quorum(report: &Report, managing: &ManagerReport) -> Check {
             0 => ok(NAME, alone),
             _ => ok(
                 NAME,
-                alone + "; the swarm cannot be changed while it is down",
+                alone + "; the cluster cannot be changed while it is down",
             ),
         };
     }
@@ -68,7 +68,7 @@ fn quorum(report: &Report, managing: &ManagerReport) -> Check {
         return warn(
             NAME,
             format!(
-                "{present} of {total} available, leader is {leader}; if one more fails, the swarm cannot be changed"
+                "{present} of {total} available, leader is {leader}; if one more fails, the cluster cannot be changed"
             ),
             bring_back(&away, away.len()),
         );
@@ -80,7 +80,7 @@ fn quorum(report: &Report, managing: &ManagerReport) -> Check {
     if total == 2 {
         return warn(
             NAME,
-            format!("2 managers, leader is {leader}; if either fails, the swarm cannot be changed"),
+            format!("2 managers, leader is {leader}; if either fails, the cluster cannot be changed"),
             format!("add a third manager to tolerate one failure: {more}"),
         );
     }
@@ -370,7 +370,7 @@ fn log(report: &Report) -> Vec<Check> {
 fn set_back(report: &Report, node: NodeId) -> Check {
     let name = report.name(node);
     let remedy = if report.follows_docker {
-        format!("wait until the swarm has rebuilt itself; if that keeps happening, remove {name}")
+        format!("wait until the cluster has rebuilt itself; if that keeps happening, remove {name}")
     } else {
         "run `overlay swarm init --force-new-cluster` on this manager".to_owned()
     };

@@ -55,7 +55,7 @@ pub(super) fn nodes(report: &Report) -> Check {
         Some(first) => ok(
             NAME,
             format!(
-                "{detail}; {} left the swarm (run `{} node rm {first}` to remove {first} from the list)",
+                "{detail}; {} left the cluster (run `{} node rm {first}` to remove {first} from the list)",
                 list(&left),
                 report.program()
             ),

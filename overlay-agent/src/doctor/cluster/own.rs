@@ -22,7 +22,7 @@ const ROOT_NOTICE: u64 = 365 * 24 * 60 * 60;
 pub(super) fn membership(report: &Report) -> Vec<Check> {
     const NAME: &str = "membership";
     let rejoin = format!(
-        "run `{} swarm leave --force` on this machine, then join the swarm again",
+        "run `{} swarm leave --force` on this machine, then join the cluster again",
         report.program()
     );
     let name = report.name(report.this);
@@ -36,7 +36,7 @@ pub(super) fn membership(report: &Report) -> Vec<Check> {
         .collect();
     let is_known = ports.iter().any(|port| **port == PortState::Open);
     if !is_known && ports.iter().any(|port| **port == PortState::Unknown) {
-        let detail = "this node has been removed from the swarm";
+        let detail = "this node has been removed from the cluster";
         return vec![fail(NAME, detail, rejoin)];
     }
     let own = report.nodes.iter().find(|node| node.id == report.this);

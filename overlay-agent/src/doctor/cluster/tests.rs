@@ -145,7 +145,7 @@ fn a_node_is_down() {
     assert_eq!(
         problems(&report),
         "\
-! managers: 2 of 3 available, leader is a; if one more fails, the swarm cannot be changed
+! managers: 2 of 3 available, leader is a; if one more fails, the cluster cannot be changed
   → bring c back online
 ! nodes: 2 of 4 unreachable: c and d (last seen 3 h ago)
   → start the host and its agent, or open port 7946 for UDP and TCP; if c is permanently gone, run `overlay node demote c`, then `overlay node rm c`
@@ -285,7 +285,7 @@ fn an_even_number_of_managers() {
     assert_eq!(
         problems(&report),
         "\
-! managers: 2 managers, leader is a; if either fails, the swarm cannot be changed
+! managers: 2 managers, leader is a; if either fails, the cluster cannot be changed
   → add a third manager to tolerate one failure: run `overlay node promote c`
 "
     );
@@ -391,7 +391,7 @@ fn a_node_is_a_copy_or_was_removed_or_promoted() {
         problems(&copy),
         "\
 ✗ membership: this machine is a duplicate of node d at 192.0.2.4
-  → run `overlay swarm leave --force` on this machine, then join the swarm again
+  → run `overlay swarm leave --force` on this machine, then join the cluster again
 "
     );
 
@@ -402,8 +402,8 @@ fn a_node_is_a_copy_or_was_removed_or_promoted() {
     assert_eq!(
         problems(&removed),
         "\
-✗ membership: this node has been removed from the swarm
-  → run `overlay swarm leave --force` on this machine, then join the swarm again
+✗ membership: this node has been removed from the cluster
+  → run `overlay swarm leave --force` on this machine, then join the cluster again
 "
     );
 
@@ -493,7 +493,7 @@ fn a_manager_knows_of_copies_and_of_services_without_tasks() {
 ! services: api has no tasks and web has 1/3 tasks accepting connections
   → run `overlay service ps web` to see the state of its tasks
 ✗ copies: node d at 192.0.2.4 is duplicated at 192.0.2.9
-  → run `overlay swarm leave --force` on each duplicate, then join it to the swarm again
+  → run `overlay swarm leave --force` on each duplicate, then join it to the cluster again
 "
     );
 }

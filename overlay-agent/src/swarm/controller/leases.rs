@@ -50,8 +50,8 @@ impl<L: Leases> Controller<L> {
     pub(super) fn check(&self, name: &str, service: Option<ServiceId>) -> Result<Vni, ApiError> {
         let Some(member) = self.cluster.member() else {
             return Err(
-                ApiError::conflict("this node was removed from the swarm by a manager")
-                    .with_help("run `overlay swarm leave`, then join the swarm again"),
+                ApiError::conflict("this node was removed from the cluster by a manager")
+                    .with_help("run `overlay swarm leave`, then join the cluster again"),
             );
         };
         match member.availability {

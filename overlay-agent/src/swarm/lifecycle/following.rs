@@ -179,7 +179,7 @@ impl Lifecycle {
         let Some(mut backup) = newest else {
             self.clear()?;
             return Err(ApiError::conflict(
-                "no usable copy of the swarm's state is left",
+                "no usable copy of the cluster's state is left",
             ));
         };
         if has_log && request.is_set_back {
@@ -219,7 +219,7 @@ impl Lifecycle {
                 warn!("{warning}");
             }
         }
-        info!(generation = request.generation, "rebuilt the swarm");
+        info!(generation = request.generation, "rebuilt the cluster");
         Ok(Rebuilt::Done)
     }
 

@@ -98,7 +98,7 @@ fn nat_warning(node_addresses: NodeAddresses, seen: IpAddr) -> Option<String> {
     (seen.to_canonical() != data_path).then(|| {
         format!(
             "other nodes will send container traffic to {data_path}, but a manager sees this host as {seen}; if \
-             there is NAT between them, containers on this node cannot reach other nodes: leave the swarm and rejoin \
+             there is NAT between them, containers on this node cannot reach other nodes: leave the cluster and rejoin \
              with --advertise-addr {seen}"
         )
     })

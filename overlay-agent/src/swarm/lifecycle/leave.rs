@@ -36,7 +36,7 @@ impl Lifecycle {
             return Err(if error.kind == ErrorKind::Unavailable {
                 error.with_help(if access.manager().is_some() {
                     "bring a majority of the managers back online, or run `overlay swarm leave --force` to leave \
-                     anyway and delete this manager's copy of the swarm state"
+                     anyway and delete this manager's copy of the cluster state"
                 } else {
                     "run `overlay swarm leave --force` to leave anyway"
                 })
@@ -73,7 +73,7 @@ impl Lifecycle {
             self.disk().clear(self.context.clock.now())
         };
         let kept = kept.map_err(|error| ApiError::internal(&error))?;
-        info!("left the swarm");
+        info!("left the cluster");
         Ok(advice::moved_state(kept))
     }
 

@@ -84,7 +84,7 @@ impl Lifecycle {
         if let Err(error) = self.restart(&mut member, &before, now).await {
             error!(
                 error = chain(&error),
-                "could not rejoin the swarm from the new address; retrying"
+                "could not rejoin the cluster from the new address; retrying"
             );
         }
     }

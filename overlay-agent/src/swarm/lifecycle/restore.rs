@@ -43,7 +43,7 @@ impl Lifecycle {
         let backup = match kept(&self.context.disk) {
             // This node's own copy of the managers' backup may be newer.
             Some(own) if before.is_some() => backup.or_kept(&own).map_err(|_other_root| {
-                let problem = "the swarm's root certificate was rotated after this backup was created, so its nodes \
+                let problem = "the cluster's root certificate was rotated after this backup was created, so its nodes \
                                would reject the restored manager";
                 outdated_root_error(problem.to_owned())
             })?,
@@ -110,7 +110,7 @@ impl Lifecycle {
         }
         if access.is_some_and(|access| access.manager().is_some()) {
             return Err(
-                ApiError::conflict("this node is already a manager of the swarm, and its state is intact").with_help(
+                ApiError::conflict("this node is already a manager of the cluster, and its state is intact").with_help(
                     "if the other managers are permanently lost, run `overlay swarm init --force-new-cluster` to \
                      make this node the only manager",
                 ),
@@ -133,7 +133,7 @@ impl Lifecycle {
         let heard = Survivors::newest(backup, listener, tls.clone(), clock, WORKER_TIMEOUT).await;
         if let Some(node) = heard.rejecting {
             return Err(outdated_root_error(format!(
-                "node {} rejected the certificate from this backup: either the swarm's root certificate was rotated \
+                "node {} rejected the certificate from this backup: either the cluster's root certificate was rotated \
                  after the backup was created, or a clock is wrong",
                 heard.newest.name_of(node)
             )));
@@ -241,7 +241,7 @@ async fn ensure_no_live_manager(
     let Some(alive) = find_live_manager(backup, own, tls, options).await else {
         return Ok(());
     };
-    let problem = format!("the swarm is still running: its manager at {alive} is responding");
+    let problem = format!("the cluster is still running: its manager at {alive} is responding");
     Err(ApiError::conflict(problem).with_help(
         "if the other managers are permanently lost, run `overlay swarm init --force-new-cluster` on that manager to \
          make it the only one; to abandon it instead, stop its agent first",

@@ -12,7 +12,7 @@ impl Lifecycle {
                             rotated while this manager was down, enter the previous key";
         if !self.disk().is_locked() {
             self.access()?;
-            return Err(ApiError::conflict("swarm is not locked"));
+            return Err(ApiError::conflict("cluster is not locked"));
         }
         let key = parse_key(request.unlock_key.reveal())
             .map_err(|error| ApiError::bad_request(error.to_string()).with_help(HELP))?;

@@ -17,7 +17,7 @@ pub struct SwarmUnlock {
 impl Call for SwarmUnlock {
     const METHOD: Method = Method::POST;
     const PATH: &str = "/swarm/unlock";
-    const BODY: Option<&str> = Some("to unlock the swarm");
+    const BODY: Option<&str> = Some("to unlock the cluster");
     type Reply = ();
 }
 

@@ -106,7 +106,7 @@ pub struct SwarmRestore {
 impl Call for SwarmRestore {
     const METHOD: Method = Method::POST;
     const PATH: &str = "/swarm/restore";
-    const BODY: Option<&str> = Some("to restore a swarm");
+    const BODY: Option<&str> = Some("to restore a cluster");
     /// A backup of a very large cluster, and some sealed ones.
     const MAX_BODY: usize = 1 << 30;
     type Reply = SwarmRestored;

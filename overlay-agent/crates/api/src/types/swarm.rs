@@ -52,7 +52,7 @@ pub struct SwarmInit {
 impl Call for SwarmInit {
     const METHOD: Method = Method::POST;
     const PATH: &str = "/swarm/init";
-    const BODY: Option<&str> = Some("to create a swarm");
+    const BODY: Option<&str> = Some("to create a cluster");
     type Reply = SwarmInitialized;
 }
 
@@ -96,7 +96,7 @@ pub struct SwarmJoin {
 impl Call for SwarmJoin {
     const METHOD: Method = Method::POST;
     const PATH: &str = "/swarm/join";
-    const BODY: Option<&str> = Some("to join a swarm");
+    const BODY: Option<&str> = Some("to join a cluster");
     type Reply = SwarmJoined;
 }
 
@@ -325,7 +325,7 @@ pub struct SwarmUpdate {
 impl Call for SwarmUpdate {
     const METHOD: Method = Method::POST;
     const PATH: &str = "/swarm/update";
-    const BODY: Option<&str> = Some("to update the swarm");
+    const BODY: Option<&str> = Some("to update the cluster");
     type Reply = ();
 }
 

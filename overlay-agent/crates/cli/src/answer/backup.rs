@@ -26,9 +26,9 @@ const LONGEST: u64 = 512 << 20;
 /// The first bytes of every backup.
 const BACKUP: &[u8] = b"overlay swarm backup ";
 
-const SECRET: &str = "anyone with this backup can read the swarm's keys and add nodes to it; store it encrypted, and not on a node";
+const SECRET: &str = "anyone with this backup can read the cluster's keys and add nodes to it; store it encrypted, and not on a node";
 
-const OLD: &str = "the swarm has no leader; the backup contains this manager's state and may be missing recent changes";
+const OLD: &str = "the cluster has no leader; the backup contains this manager's state and may be missing recent changes";
 
 pub(super) async fn backup(
     client: &Client,

@@ -27,7 +27,7 @@ pub(crate) fn unlock_key(key: &UnlockKey) -> String {
     format!(
         "To unlock a manager after it restarts, run `overlay swarm unlock` on it and provide the following \
          key:\n\n    {}\n\nDo not store this key on a manager. If all managers are locked and the key is lost, the \
-         swarm can only be restored from a backup.\n",
+         cluster can only be restored from a backup.\n",
         key.reveal()
     )
 }

@@ -38,7 +38,7 @@ pub enum ClientError {
         wanted: NodeId,
     },
     #[error(
-        "manager {manager} rejected this node's certificate (it belongs to a different swarm, or the CA was rotated \
+        "manager {manager} rejected this node's certificate (it belongs to a different cluster, or the CA was rotated \
          while this node was offline; on a worker, run `overlay swarm leave --force` and join again)"
     )]
     CertificateRejected {

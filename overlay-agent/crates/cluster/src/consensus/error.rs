@@ -9,7 +9,7 @@ use overlay_model::NodeId;
 pub enum StoreError {
     #[error("{} is missing", .path.display())]
     Missing { path: PathBuf },
-    #[error("{} already exists: this node is already a manager; leave the swarm first", .path.display())]
+    #[error("{} already exists: this node is already a manager; leave the cluster first", .path.display())]
     Exists { path: PathBuf },
     #[error("{} is in use by another process; stop the other agent or use a different --data-dir", .path.display())]
     InUse { path: PathBuf },
@@ -42,7 +42,7 @@ pub enum StoreError {
         reason: String,
     },
     #[error(
-        "could not force a new swarm from this manager's state: {reason}; use another manager, or restore a backup"
+        "could not force a new cluster from this manager's state: {reason}; use another manager, or restore a backup"
     )]
     Alone { reason: String },
     #[error(
@@ -62,7 +62,7 @@ pub enum OpenError {
     Timing { source: Box<openraft::ConfigError> },
     #[error("this node is already part of a swarm; run `overlay swarm leave` and try again")]
     Initialised,
-    #[error("timed out waiting for this manager to become the leader of the new swarm")]
+    #[error("timed out waiting for this manager to become the leader of the new cluster")]
     NoLeader,
     #[error("the manager stopped during startup")]
     Stopped,
@@ -72,7 +72,7 @@ pub enum OpenError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ProposeError {
     /// Another manager leads; nothing was written. Ask it instead.
-    #[error("this node is not the leader of the swarm{}", at(.leader.as_ref()))]
+    #[error("this node is not the leader of the cluster{}", at(.leader.as_ref()))]
     NotLeader {
         leader: Option<(NodeId, SocketAddr)>,
     },
@@ -113,7 +113,7 @@ fn maybe(unknown: bool) -> &'static str {
 pub enum MembershipError {
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    #[error("{id} is the last manager of the swarm")]
+    #[error("{id} is the last manager of the cluster")]
     LastVoter { id: NodeId },
     #[error("another manager membership change is in progress; try again")]
     Busy,
@@ -128,7 +128,7 @@ pub enum ReceiveError {
     Impostor,
     /// The message is from another swarm, or from before `--force-new-cluster`.
     #[error(
-        "the Raft message is from a different swarm, or from before the swarm was restored or recreated"
+        "the Raft message is from a different cluster, or from before the cluster was restored or recreated"
     )]
     OtherCluster,
     #[error("this manager is not running")]

@@ -38,7 +38,7 @@ pub struct Bootstrap {
 /// The cluster could not be created; nothing is left of it.
 #[derive(Debug, thiserror::Error)]
 pub enum BeginError {
-    #[error("could not create the swarm's certificate authority")]
+    #[error("could not create the cluster's certificate authority")]
     Trust(#[from] TrustError),
     #[error("could not generate the node's key")]
     Key(#[from] KeyError),

@@ -17,7 +17,7 @@ use crate::{
 /// Why a manager issues no certificate for itself. Another manager may still renew the current one.
 #[derive(Debug, thiserror::Error)]
 pub enum CertifyError {
-    #[error("this manager has not received the swarm's state yet")]
+    #[error("this manager has not received the cluster's state yet")]
     NoSwarm,
     #[error("this node is no longer a manager according to its Raft log")]
     NoManager,

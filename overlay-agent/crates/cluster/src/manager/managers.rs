@@ -192,7 +192,7 @@ impl Manager {
             Some(Ok(found)) => Ok(found),
             Some(Err(error)) => Err(unusable(&error)),
             None => Err(ServerError::unavailable(
-                "this manager has not received the swarm's state yet",
+                "this manager has not received the cluster's state yet",
             )),
         }
     }
@@ -349,13 +349,13 @@ impl Managers for Manager {
         refuse_untranslated(&host, from.ip())?;
         let is_locked = self.consensus.with_state(State::autolock).key.is_some();
         if is_locked && role == Role::Manager && commands < AUTOLOCK {
-            let error = "autolock is enabled in this swarm, but this host's version of overlay does not support it";
+            let error = "autolock is enabled in this cluster, but this host's version of overlay does not support it";
             return Err(ServerError::new(ErrorKind::Conflict, error)
                 .with_help("upgrade overlay on this host first"));
         }
         if commands < POLICIES && self.consensus.with_state(has_policies) {
             let error =
-                "this swarm has policies, but this host's version of overlay cannot enforce them";
+                "this cluster has policies, but this host's version of overlay cannot enforce them";
             return Err(ServerError::new(ErrorKind::Conflict, error)
                 .with_help("upgrade overlay on this host first"));
         }

@@ -73,10 +73,10 @@ pub(super) fn issue(
 /// Why a node gets no certificate.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Denial {
-    #[error("this manager has not received the swarm's state yet")]
+    #[error("this manager has not received the cluster's state yet")]
     NoSwarm,
     /// The node was removed, has left, or never existed.
-    #[error("the node is not a member of the swarm")]
+    #[error("the node is not a member of the cluster")]
     NoMember,
     #[error(transparent)]
     Trust(#[from] TrustError),

@@ -39,7 +39,7 @@ pub(super) fn check(
         return Ok(());
     }
     let error = match limit {
-        0 => "workers cannot create networks in this swarm".to_owned(),
+        0 => "workers cannot create networks in this cluster".to_owned(),
         _ => format!("this worker has reached the limit on networks per worker ({limit})"),
     };
     let help = format!(

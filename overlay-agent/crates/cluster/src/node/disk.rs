@@ -211,7 +211,7 @@ impl Disk {
         self.load_view().unwrap_or_else(|error| {
             warn!(
                 error = chain(&error),
-                "could not load the saved swarm state; requesting it from the managers"
+                "could not load the saved cluster state; requesting it from the managers"
             );
             None
         })

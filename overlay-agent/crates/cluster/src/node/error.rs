@@ -26,7 +26,7 @@ pub enum NodeError {
     NoIdentity,
     #[error("could not reissue this manager's lost certificate")]
     Reissue(#[source] Box<TakeoverError>),
-    #[error("could not join the swarm")]
+    #[error("could not join the cluster")]
     Join(#[source] Box<ClientError>),
     #[error(transparent)]
     Key(#[from] KeyError),
@@ -40,7 +40,7 @@ pub enum NodeError {
     Consensus(#[from] OpenError),
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("could not initialise the swarm")]
+    #[error("could not initialise the cluster")]
     Init(#[from] ServerError),
     #[error(
         "could not listen on {address} (choose another address with --listen-addr, or stop the process that is using \
@@ -50,7 +50,7 @@ pub enum NodeError {
         address: SocketAddr,
         source: io::Error,
     },
-    #[error("could not fetch the swarm's state from a manager")]
+    #[error("could not fetch the cluster's state from a manager")]
     NoView(#[source] Box<ClientError>),
     #[error("no manager responded within {} s", FIRST_VIEW_TIMEOUT.as_secs())]
     Timeout,

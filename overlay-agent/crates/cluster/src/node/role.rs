@@ -150,7 +150,7 @@ impl ManagerRole {
     /// Stops a manager whose log is out of date. `seen` is the generation of the view.
     async fn step_down(&mut self, seen: u64) -> Result<(), NodeError> {
         if self.running.is_some() {
-            info!("another manager is rebuilding the swarm; stopping this one");
+            info!("another manager is rebuilding the cluster; stopping this one");
             self.end().await;
         }
         if self.superseded.is_some_and(|own| own < seen) {

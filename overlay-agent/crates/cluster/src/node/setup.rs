@@ -135,7 +135,7 @@ impl Setup {
             if let Err(error) = self.disk.sweep() {
                 warn!(
                     error = chain(&error),
-                    "could not remove the files of a previous swarm membership"
+                    "could not remove the files of a previous cluster membership"
                 );
             }
             if !self.disk.has_node() {
@@ -266,7 +266,7 @@ impl Setup {
             .get(&credentials.identity().node)
             .ok_or(NodeError::NoIdentity)?;
         warn!(
-            "node.json is missing or damaged; rebuilt it from the certificate and the saved swarm state"
+            "node.json is missing or damaged; rebuilt it from the certificate and the saved cluster state"
         );
         Ok(LocalNode {
             node: own.id,

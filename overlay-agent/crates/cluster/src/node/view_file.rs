@@ -169,7 +169,7 @@ impl ViewFile {
         {
             warn!(
                 error = chain(&error),
-                "could not save the swarm state, so a restart would use an older copy; retrying"
+                "could not save the cluster state, so a restart would use an older copy; retrying"
             );
             return false;
         }

@@ -85,7 +85,7 @@ fn apply(view: &mut ClusterView, update: ViewUpdate, least: u64) -> Applied {
         Err(gap) => {
             debug!(
                 error = chain(&gap),
-                "missed an update; requesting the full swarm state"
+                "missed an update; requesting the full cluster state"
             );
             Applied::Gap
         }

@@ -25,7 +25,7 @@ pub enum IdentityError {
     None,
     #[error("the certificate is damaged")]
     Damaged,
-    #[error("not a swarm node certificate: the subject's {part} is missing or invalid")]
+    #[error("not a cluster node certificate: the subject's {part} is missing or invalid")]
     NotANode { part: &'static str },
 }
 

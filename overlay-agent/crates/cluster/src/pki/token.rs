@@ -106,7 +106,7 @@ pub enum TokenError {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum TokenRefusal {
     #[error(
-        "the join token is for a different certificate authority: it belongs to a different swarm, or the CA has \
+        "the join token is for a different certificate authority: it belongs to a different cluster, or the CA has \
          been rotated; run `overlay swarm join-token` on a manager to get the current token"
     )]
     OtherAuthority,

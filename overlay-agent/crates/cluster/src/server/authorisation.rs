@@ -77,7 +77,7 @@ pub fn authorise(route: Route, role: Option<Role>) -> Result<(), ServerError> {
             None,
         ) => Err(ServerError::new(
             ErrorKind::Unauthenticated,
-            "this request requires a swarm node certificate, but none was presented",
+            "this request requires a cluster node certificate, but none was presented",
         )
         .with_help("run `overlay swarm join` first")),
     }
@@ -119,7 +119,7 @@ pub fn effective_role(certified: Role, status: MemberStatus) -> Result<Role, Ser
 
 /// The refusal for a removed node.
 pub(crate) fn removed() -> ServerError {
-    ServerError::new(ErrorKind::Forbidden, "this node was removed from the swarm")
+    ServerError::new(ErrorKind::Forbidden, "this node was removed from the cluster")
         .with_help("run `overlay swarm leave --force`, then join again if needed")
 }
 

@@ -80,7 +80,7 @@ async fn join<M: Managers>(
     };
     let joined = server.managers.join(joining).await?;
     server.counters.count(Counter::Joined);
-    info!(node = %joined.node, %role, "node joined the swarm");
+    info!(node = %joined.node, %role, "node joined the cluster");
     Ok(Json(joined))
 }
 

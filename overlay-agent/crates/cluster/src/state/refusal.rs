@@ -34,7 +34,7 @@ pub enum ChangeRefusal {
     AmbiguousNode { node: String, count: usize },
     #[error("invalid hostname `{hostname}`")]
     Hostname { hostname: String },
-    #[error("node {node} was removed from the swarm")]
+    #[error("node {node} was removed from the cluster")]
     NodeRemoved { node: NodeId },
     #[error("{purpose} address {address} is {what}")]
     NotForUnderlay {
@@ -58,11 +58,11 @@ pub enum ChangeRefusal {
         other: IpAddr,
     },
     #[error(
-        "node {node} is the last manager of the swarm; without it, all swarm state would be lost"
+        "node {node} is the last manager of the cluster; without it, all cluster state would be lost"
     )]
     LastManager { node: NodeId },
     #[error(
-        "without node {node} the swarm would lose quorum and accept no further changes (reachable managers: {up} of \
+        "without node {node} the cluster would lose quorum and accept no further changes (reachable managers: {up} of \
          {left})"
     )]
     QuorumLoss {
@@ -354,7 +354,7 @@ impl ChangeRefusal {
             }
             Self::MixedFamilies { .. } => "use the same address family on all nodes",
             Self::LastManager { .. } => {
-                "promote another node first, or run `overlay swarm leave --force` to abandon the swarm"
+                "promote another node first, or run `overlay swarm leave --force` to abandon the cluster"
             }
             Self::QuorumLoss { .. } => {
                 "bring the unreachable managers back or promote other nodes first; `overlay swarm leave --force` \
@@ -364,7 +364,7 @@ impl ChangeRefusal {
                 "demote it to worker before removal, with `overlay node demote`"
             }
             Self::NotDown { .. } => {
-                "stop the node or have it leave the swarm first, or use `overlay node rm --force`"
+                "stop the node or have it leave the cluster first, or use `overlay node rm --force`"
             }
             Self::NoLabel { .. } => "run `overlay node inspect` to see its labels",
             Self::NoKey { .. } => "use the format NAME=VALUE",
@@ -432,7 +432,7 @@ impl ChangeRefusal {
                 .into();
             }
             Self::IngressPresent { .. } => {
-                "remove the existing ingress network first; a swarm can have only one"
+                "remove the existing ingress network first; a cluster can have only one"
             }
             Self::IngressAttachable => "omit --attachable",
             Self::Service(refusal) => refusal.help(),

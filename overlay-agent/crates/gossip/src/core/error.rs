@@ -5,7 +5,7 @@ use overlay_model::{NodeId, Vni};
 /// Bytes from the network were refused. Nothing has changed but a counter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Refused {
-    #[error("node {node} is not a member of this swarm")]
+    #[error("node {node} is not a member of this cluster")]
     Stranger { node: NodeId },
     #[error("unsupported gossip protocol version {version}; run the same release on all nodes")]
     Version { version: u8 },

@@ -31,7 +31,7 @@ pub struct GossipHandle {
 pub type UserMessage = (NodeId, Vec<u8>);
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("gossip has stopped: the node has left the swarm, or the agent is shutting down")]
+#[error("gossip has stopped: the node has left the cluster, or the agent is shutting down")]
 pub struct Stopped;
 
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]

@@ -44,7 +44,7 @@ open_errors! {
     /// A stream that was opened to another node.
     Misdirected misdirected "message is addressed to another node",
     /// From a node that is not a member.
-    UnknownSender unknown_sender "sender is not a member of the swarm",
+    UnknownSender unknown_sender "sender is not a member of the cluster",
     /// Sealed under a generation of the secret that is not accepted.
     UnknownKey unknown_key "message is encrypted with an unknown key",
     /// From an earlier run of its sender.

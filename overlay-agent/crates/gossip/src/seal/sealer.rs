@@ -14,7 +14,7 @@ use super::{
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub(crate) enum SealError {
     /// The ring is empty, or its primary generation is missing.
-    #[error("no encryption key: the swarm's key ring has not been received yet")]
+    #[error("no encryption key: the cluster's key ring has not been received yet")]
     NoKey,
     /// The message is longer than a datagram or a chunk can carry.
     #[error("message too long ({bytes} bytes, maximum {limit})")]

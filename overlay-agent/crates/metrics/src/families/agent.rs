@@ -77,7 +77,7 @@ pub(super) fn families(process: &Process, status: &Status) -> Vec<Family> {
         ),
         Family::single(
             "overlay_is_outside_swarm",
-            "Whether this node belongs to a swarm but cannot participate, for example because it is locked",
+            "Whether this node belongs to a cluster but cannot participate, for example because it is locked",
             status.resuming,
         ),
     ];

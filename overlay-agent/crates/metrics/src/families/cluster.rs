@@ -7,7 +7,7 @@ use crate::{Consensus, family::Family};
 pub(super) fn families(cluster: &ClusterStatus) -> Vec<Family> {
     let mut families = vec![Family::single(
         "overlay_state_index",
-        "Raft log index of the swarm state known to this node",
+        "Raft log index of the cluster state known to this node",
         cluster.index,
     )];
     if let Some(heard) = cluster.heard_unix_s {
@@ -28,17 +28,17 @@ pub(super) fn families(cluster: &ClusterStatus) -> Vec<Family> {
             Family::by(
                 "state",
                 "overlay_nodes",
-                "Nodes in the swarm, including this one",
+                "Nodes in the cluster, including this one",
                 nodes,
             ),
             Family::single(
                 "overlay_networks",
-                "Networks in the swarm, including the ingress network",
+                "Networks in the cluster, including the ingress network",
                 summary.networks,
             ),
             Family::single(
                 "overlay_services",
-                "Services in the swarm",
+                "Services in the cluster",
                 summary.services,
             ),
         ]);

@@ -214,7 +214,7 @@ impl Membership<'_> {
                 && !(is_behind && distrusts(&access, admission));
         }
         if !fits {
-            info!("joining the swarm anew, because this node's files do not fit it");
+            info!("joining the cluster anew, because this node's files do not fit it");
             lifecycle.abandon().await?;
         }
         Ok(())
@@ -305,7 +305,7 @@ impl Membership<'_> {
                 .await
         {
             self.problems.push(Problem::failed(
-                "could not replace this swarm's secrets",
+                "could not replace this cluster's secrets",
                 failure.into(),
             ));
         }
@@ -393,7 +393,7 @@ impl Membership<'_> {
 fn missing_copy(record: &Record) -> Option<Problem> {
     let (cause, remedy) = match (&record.copy, record.autolock) {
         (None, Some(Autolock::User)) => (
-            "autolock is on in this swarm, but not in Docker's".to_owned(),
+            "autolock is on in this cluster, but not in Docker's".to_owned(),
             "run `docker swarm update --autolock=true`, or keep backups with `overlay swarm backup`",
         ),
         (None, _) if !record.digest.is_empty() => (
@@ -403,7 +403,7 @@ fn missing_copy(record: &Record) -> Option<Problem> {
         _ => return None,
     };
     Some(Problem::new(
-        format!("Docker's backups lack the state of this swarm, because {cause}"),
+        format!("Docker's backups lack the state of this cluster, because {cause}"),
         remedy,
     ))
 }

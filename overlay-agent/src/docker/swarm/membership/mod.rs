@@ -255,7 +255,7 @@ impl Membership<'_> {
             // Docker also reports no swarm when it has failed to start one.
             && files::node_id(&own.root) != Some(linked)
         {
-            info!("leaving the swarm because this host has left Docker's swarm");
+            info!("leaving the cluster because this host has left Docker's swarm");
             lifecycle.abandon().await?;
         }
         let Some(id) = &own.id else {
@@ -272,7 +272,7 @@ impl Membership<'_> {
         };
         let local = access.node.local();
         if access.node.is_removed() && led_index(&access).is_none() {
-            info!("leaving the swarm because its managers have removed this node");
+            info!("leaving the cluster because its managers have removed this node");
             drop(access);
             lifecycle.abandon().await?;
         } else if local.docker.as_ref() != Some(&host.docker) {
@@ -308,7 +308,7 @@ impl Membership<'_> {
             }
         };
         if is_outdated {
-            info!("joining the swarm anew, because this node's files do not fit it");
+            info!("joining the cluster anew, because this node's files do not fit it");
             self.lifecycle.abandon().await?;
         }
         if !self.driver.agent.is_resuming()
@@ -354,7 +354,7 @@ impl Membership<'_> {
 
     async fn join(&self, admission: &Admission, host: Host) -> Result<(), ApiError> {
         let manager = reachable(&admission.managers).await?;
-        info!(%manager, "joining the overlay swarm");
+        info!(%manager, "joining the cluster");
         let request = SwarmJoin {
             token: JoinToken::new(admission.token.clone()),
             remote: manager.to_string(),
@@ -404,7 +404,7 @@ async fn reachable(managers: &[SocketAddr]) -> Result<SocketAddr, ApiError> {
     }
     let managers: Vec<String> = managers.iter().map(ToString::to_string).collect();
     Err(ApiError::unavailable(format!(
-        "no manager of the overlay swarm answers at {}",
+        "no manager of the overlay cluster answers at {}",
         managers.join(", ")
     ))
     .with_help("open this TCP port between the hosts; if it is open, start the agent on a manager"))
@@ -465,6 +465,6 @@ fn check_same_swarm(swarm: &str, access: &Access) -> Result<(), ApiError> {
     }
     Err(ApiError::conflict("this node is part of a different overlay swarm than Docker's managers")
         .with_help(format!(
-            "run `overlay swarm leave --force` on this node; or, if the other swarm is gone, `docker config rm {CONFIG}`"
+            "run `overlay swarm leave --force` on this node; or, if the other cluster is gone, `docker config rm {CONFIG}`"
         )))
 }

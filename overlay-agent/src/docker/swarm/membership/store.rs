@@ -257,7 +257,7 @@ impl<'a> Store<'a> {
         let copy = self.copy()?;
         let has_log = lifecycle.disk().has_log();
         if self.record.autolock == Some(Autolock::User) && !has_log {
-            let error = "no manager has a leader, and Docker's store has no copy of a swarm with its own autolock";
+            let error = "no manager has a leader, and Docker's store has no copy of a cluster with its own autolock";
             let help = "run `overlay swarm unlock` on the other managers, or `overlay swarm init --restore FILE` here";
             return Err(ApiError::unavailable(error).with_help(help).into());
         }
@@ -291,10 +291,10 @@ impl<'a> Store<'a> {
             if is_set_back {
                 info!(
                     generation,
-                    "the managers' log was set back; rebuilding the swarm"
+                    "the managers' log was set back; rebuilding the cluster"
                 );
             } else {
-                info!(generation, "no manager has a leader; rebuilding the swarm");
+                info!(generation, "no manager has a leader; rebuilding the cluster");
             }
             let Host { docker, addresses } = host;
             let request = Rebuild {
@@ -322,7 +322,7 @@ impl<'a> Store<'a> {
         if lifecycle.disk().has_node() {
             lifecycle.abandon().await?;
         }
-        info!("initialising a swarm for Docker's networks");
+        info!("initialising a cluster for Docker's networks");
         lifecycle.init(host.init(docker), Some(host.docker)).await?;
         Ok(())
     }

@@ -107,7 +107,7 @@ async fn a_watcher_that_is_removed_learns_why() {
         errors[0]
     );
     assert!(
-        errors[1].to_string().contains("removed from the swarm"),
+        errors[1].to_string().contains("removed from the cluster"),
         "{}",
         errors[1]
     );

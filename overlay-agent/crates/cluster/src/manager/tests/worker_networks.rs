@@ -67,7 +67,7 @@ async fn each_worker_has_a_limit_that_the_swarm_sets() {
     let refused = create(&manager, other, network(103)).await.unwrap_err();
     assert_eq!(
         refused.error,
-        "workers cannot create networks in this swarm"
+        "workers cannot create networks in this cluster"
     );
     manager.consensus().shutdown().await;
 }

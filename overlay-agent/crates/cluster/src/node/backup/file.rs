@@ -51,14 +51,14 @@ pub enum BackupError {
     SealedAlone,
     #[error(
         "this backup cannot decrypt the sealed backup: the root CA was rotated in between, or they are from \
-         different swarms; use a more recent backup"
+         different clusters; use a more recent backup"
     )]
     OtherKey,
     #[error(
-        "the backups are from different swarms ({one} and {other}); specify backups of one swarm only"
+        "the backups are from different clusters ({one} and {other}); specify backups of one cluster only"
     )]
     TwoSwarms { one: ClusterId, other: ClusterId },
-    #[error("BUG: could not serialise the swarm's state")]
+    #[error("BUG: could not serialise the cluster's state")]
     Unwritable(#[source] serde_json::Error),
     #[error("BUG: could not seal the backup")]
     Unsealable,
@@ -145,14 +145,14 @@ impl Backup {
             return Err(damaged("checksum mismatch"));
         }
         let state: State = serde_json::from_slice(state)
-            .map_err(|error| damaged(&format!("invalid swarm state: {error}")))?;
+            .map_err(|error| damaged(&format!("invalid cluster state: {error}")))?;
         let is_whole = state.cluster_id() == Some(head.about.swarm);
         is_whole
             .then_some(Self {
                 about: head.about,
                 state,
             })
-            .ok_or_else(|| damaged("the header and the state are from different swarms"))
+            .ok_or_else(|| damaged("the header and the state are from different clusters"))
     }
 }
 

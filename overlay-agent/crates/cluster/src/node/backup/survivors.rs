@@ -271,7 +271,7 @@ impl Managers for Survivors {
             Sealed::from_bytes(sealed).and_then(|sealed| sealed.open(&collected.newest.state));
         match opened {
             Ok(opened) if opened.about.swarm != known.swarm => {
-                warn!(node = %from, "ignoring a sealed backup from a different swarm");
+                warn!(node = %from, "ignoring a sealed backup from a different cluster");
             }
             Ok(opened) if opened.about.index > known.index => {
                 info!(node = %from, index = opened.about.index, "received a newer backup from a node");

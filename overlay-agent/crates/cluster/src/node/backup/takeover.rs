@@ -33,7 +33,7 @@ pub enum TakeoverError {
     Refused(#[from] ChangeRefusal),
     #[error("could not generate the node's key")]
     Key(#[from] KeyError),
-    #[error("could not use the swarm's certificate authority")]
+    #[error("could not use the cluster's certificate authority")]
     Trust(#[from] TrustError),
     #[error("could not use the node's certificate")]
     Credentials(#[from] CredentialsError),

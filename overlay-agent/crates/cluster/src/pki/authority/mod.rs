@@ -70,7 +70,7 @@ pub enum IssueError {
     #[error("could not sign a certificate")]
     Sign(#[source] rcgen::Error),
     #[error(
-        "invalid certificate authority: expected a swarm's PEM-encoded root certificate and its key"
+        "invalid certificate authority: expected a cluster's PEM-encoded root certificate and its key"
     )]
     NotAnAuthority,
 }

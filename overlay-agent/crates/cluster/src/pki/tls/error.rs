@@ -23,7 +23,7 @@ pub enum TlsError {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum PeerError {
     #[error(
-        "the join token belongs to a different swarm, or the CA has been rotated: the token expects root CA \
+        "the join token belongs to a different cluster, or the CA has been rotated: the token expects root CA \
          {wanted}, but {}; check the address, or run `overlay swarm join-token` on a manager to get the current token", presented(.last.as_ref())
     )]
     OtherRoot {
@@ -32,7 +32,7 @@ pub enum PeerError {
         last: Option<RootDigest>,
     },
     #[error(
-        "its certificate is signed by an unknown authority: it belongs to a different swarm, or one of the two nodes \
+        "its certificate is signed by an unknown authority: it belongs to a different cluster, or one of the two nodes \
          missed a CA rotation and must join again"
     )]
     Untrusted,
@@ -42,7 +42,7 @@ pub enum PeerError {
     Identity(#[from] IdentityError),
     #[error("node {node} is a worker, not a manager")]
     NotAManager { node: NodeId },
-    #[error("it belongs to swarm {found}, but this node belongs to swarm {own}")]
+    #[error("it belongs to cluster {found}, but this node belongs to cluster {own}")]
     OtherCluster { found: ClusterId, own: ClusterId },
 }
 

@@ -87,7 +87,7 @@ async fn without_a_certificate_one_can_only_join() {
         let (status, refusal) = server.ask(&unauthenticated, call, LEASE).await;
         assert_eq!(status, 401, "{call}");
         assert!(
-            refusal.contains("requires a swarm node certificate"),
+            refusal.contains("requires a cluster node certificate"),
             "{refusal}"
         );
     }
@@ -181,7 +181,7 @@ async fn a_certificate_of_any_time_is_good_for_another_one_unless_the_node_was_r
         cluster.state().removed.insert(old.identity().node);
         let (status, refusal) = server.ask(&as_old, "POST /v1/renew", &body).await;
         assert_eq!(status, 403);
-        assert!(refusal.contains("removed from the swarm"), "{refusal}");
+        assert!(refusal.contains("removed from the cluster"), "{refusal}");
     }
     assert_eq!(server.counters.get(Counter::Renewed), 3);
     assert_eq!(server.counters.get(Counter::RemovedNode), 3);
@@ -202,7 +202,7 @@ async fn a_removed_node_is_out_at_once_and_a_demoted_one_commands_no_more() {
         .ask(&client(removed), "POST /v1/request", LEASE)
         .await;
     assert_eq!(status, 403);
-    assert!(refusal.contains("removed from the swarm"), "{refusal}");
+    assert!(refusal.contains("removed from the cluster"), "{refusal}");
     assert_eq!(server.counters.get(Counter::RemovedNode), 1);
     let demoted = client(demoted);
     let (status, _refusal) = server.ask(&demoted, "POST /v1/raft/append", "x").await;

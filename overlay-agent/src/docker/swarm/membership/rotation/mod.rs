@@ -52,7 +52,7 @@ impl Rotation {
             // A key of the user's was never in Docker's store.
             if step != Replace::UnlockKey || record.autolock == Some(Autolock::Docker) {
                 replace(access, manager, step).await?;
-                info!(secret = ?step, "replaced a secret of the swarm");
+                info!(secret = ?step, "replaced a secret of the cluster");
             }
             if step == Replace::OldestKey {
                 self.newest_key = None;
@@ -104,7 +104,7 @@ pub(super) async fn obstacle_to_seal(access: &Access, nodes: &Nodes) -> Option<P
             let name = &ours.member.hostname;
             return Some(Problem::new(
                 format!(
-                    "readers of Docker's API can see this swarm's secrets, because node {name} does not respond or runs a version before 0.4.0"
+                    "readers of Docker's API can see this cluster's secrets, because node {name} does not respond or runs a version before 0.4.0"
                 ),
                 "upgrade and start overlay on all nodes, or remove them with `docker node rm`",
             ));
@@ -115,7 +115,7 @@ pub(super) async fn obstacle_to_seal(access: &Access, nodes: &Nodes) -> Option<P
 
 /// While secrets are being replaced.
 pub(super) fn progress(record: &Record, manager: &Manager, nodes: &Nodes) -> Option<Problem> {
-    const WHAT: &str = "this swarm's CA and keys are being replaced";
+    const WHAT: &str = "this cluster's CA and keys are being replaced";
     record.followed.as_ref()?.pending.as_ref()?;
     let (_, _, uncertified) = manager.root()?;
     let awaited = nodes

@@ -37,7 +37,7 @@ fn a_node_that_cannot_join() {
             (
                 joining(3, |_| ()),
                 Forbidden,
-                "node 0000000000000000000000003 was removed from the swarm",
+                "node 0000000000000000000000003 was removed from the cluster",
             ),
             (
                 joining(4, |join| join.hostname = "a host".to_owned()),
@@ -82,7 +82,7 @@ fn a_node_that_cannot_join() {
             (
                 joining(1, |_| ()),
                 Conflict,
-                "node 0000000000000000000000001 is the last manager of the swarm; without it, all swarm state would \
+                "node 0000000000000000000000001 is the last manager of the cluster; without it, all cluster state would \
                  be lost",
             ),
         ],
@@ -92,7 +92,7 @@ fn a_node_that_cannot_join() {
 #[test]
 fn a_node_that_cannot_change_or_go() {
     let mut world = World::with_nodes(2);
-    let last = "node 0000000000000000000000001 is the last manager of the swarm; without it, all swarm state would be lost";
+    let last = "node 0000000000000000000000001 is the last manager of the cluster; without it, all cluster state would be lost";
     check(
         &mut world,
         [
@@ -152,7 +152,7 @@ fn a_manager_without_whom_nothing_can_be_decided() {
     let mut world = World::with_nodes(3);
     world.promote(2);
     world.promote(3);
-    let words = "without node 0000000000000000000000002 the swarm would lose quorum and accept no further changes (reachable \
+    let words = "without node 0000000000000000000000002 the cluster would lose quorum and accept no further changes (reachable \
          managers: 1 of 2)";
     check(
         &mut world,
