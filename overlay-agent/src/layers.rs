@@ -10,11 +10,11 @@ const LAYERS: &[&[&str]] = &[
     &["doctor"],
     &["status"],
     &["agent"],
-    &["swarm"],
+    &["member"],
     &["upkeep"],
     &["owner"],
     &["shared"],
-    &["plumbing", "problems"],
+    &["host_network", "problems"],
     &["clock", "supervisor", "testing"],
 ];
 

@@ -7,25 +7,25 @@ mod clock;
 mod docker;
 mod doctor;
 mod explain;
+mod host_network;
 #[cfg(test)]
 mod layers;
+mod member;
 mod metrics;
 mod owner;
-mod plumbing;
 mod problems;
 mod process;
 mod shared;
 mod standalone;
 mod status;
 mod supervisor;
-mod swarm;
 #[cfg(test)]
 mod testing;
 mod upkeep;
 
+pub use member::{HOLD_ESP_PORT, hold_esp_port};
 pub use process::{
     DEPUTY, Extent, Uninstalled, check_upgrade, deputise, disable_plugin, enable_plugin, log,
     note_failed_start, run, stand_by, uninstall,
 };
 pub use standalone::StandaloneDatapath;
-pub use swarm::{HOLD_ESP_PORT, hold_esp_port};

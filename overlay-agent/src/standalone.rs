@@ -4,7 +4,7 @@ use anyhow::Result;
 use overlay_config::Settings;
 use overlay_datapath::bpf::{Features, KernelDatapath, MapUse, Pins, map_uses};
 
-use crate::{owner::datapath_config, plumbing::KernelTraffic};
+use crate::{host_network::KernelTraffic, owner::datapath_config};
 
 /// Programs that are attached nowhere, and tables that only their owner writes. They stay in the run directory's bpffs
 /// until that is unmounted.

@@ -348,7 +348,14 @@ fn outsiders_are_refused(scene: &mut Scene) {
             &foreign,
             "unknown-sender",
         ),
-        ("another cluster", OTHER, WORKER, &theirs, &foreign, "bad-tag"),
+        (
+            "another cluster",
+            OTHER,
+            WORKER,
+            &theirs,
+            &foreign,
+            "bad-tag",
+        ),
         (
             "another cluster, our key",
             OTHER,

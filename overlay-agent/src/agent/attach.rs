@@ -14,13 +14,13 @@ use tokio::time::timeout;
 use super::{Agent, names::check_names};
 use crate::{
     clock::unix_time,
+    host_network::Pair,
+    member::{AttachPermit, Plane},
     owner::{
         self, Allocation, Owner,
         addresses::{AddressRequest, NoAddress},
         open_namespace,
     },
-    plumbing::Pair,
-    swarm::{AttachPermit, Plane},
 };
 
 /// How often an endpoint may request leases: once for each family, and again if others took the addresses first.

@@ -30,10 +30,10 @@ pub(crate) use self::{
     networks::{find_network, is_dockers_id},
 };
 use crate::{
+    member::{Access, Lifecycle, Plane},
     owner::{self, Amendment},
     problems::Problems,
     shared::Shared,
-    swarm::{Access, Lifecycle, Plane},
 };
 
 #[derive(Debug)]

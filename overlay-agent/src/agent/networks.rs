@@ -15,7 +15,7 @@ use overlay_model::{
 };
 
 use super::Agent;
-use crate::swarm::{Access, claims_in, host_routes};
+use crate::member::{Access, claims_in, host_routes};
 
 impl Agent {
     /// Has the managers create a network.

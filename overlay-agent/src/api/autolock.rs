@@ -15,7 +15,7 @@ use overlay_cluster::{
 use tokio::time::timeout;
 
 use super::swarm::detached;
-use crate::{agent::Agent, swarm::Access};
+use crate::{agent::Agent, member::Access};
 
 /// How long this manager may take to convert its files. `doctor` tells if it has not.
 const REENCRYPTION_TIMEOUT: Duration = Duration::from_secs(30);

@@ -9,7 +9,7 @@ use overlay_model::{
     PublishedPort,
 };
 
-use crate::plumbing::MAX_SOCKETS;
+use crate::host_network::MAX_SOCKETS;
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Entries {

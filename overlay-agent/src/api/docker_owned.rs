@@ -13,7 +13,7 @@ use overlay_model::{
 };
 use tokio::time::timeout;
 
-use crate::{agent::Agent, status::managers::observed_nodes, swarm::Access};
+use crate::{agent::Agent, member::Access, status::managers::observed_nodes};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -11,7 +11,7 @@ use overlay_api::{
     },
 };
 
-use crate::{agent::Agent, doctor, status, swarm::flow_log, upkeep};
+use crate::{agent::Agent, doctor, member::flow_log, status, upkeep};
 
 pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {
     routes

@@ -19,9 +19,9 @@ use overlay_model::{NodeId, Role};
 use super::{autolock, docker_owned};
 use crate::{
     agent::{Agent, is_dockers_id},
+    member::{Access, greeting::older_nodes, refused},
     status,
     status::managers::observed_nodes,
-    swarm::{Access, greeting::older_nodes, refused},
 };
 
 pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {

@@ -25,8 +25,8 @@ use super::{
 };
 use crate::{
     agent::{Agent, find_network, is_dockers_id},
+    member::{Access, greeting::older_nodes, refused},
     status::services::{self, tasks_of, with_tasks},
-    swarm::{Access, greeting::older_nodes, refused},
 };
 
 pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {

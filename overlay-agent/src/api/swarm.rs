@@ -22,8 +22,8 @@ use overlay_model::Role;
 use super::{autolock, docker_owned};
 use crate::{
     agent::Agent,
+    member::{BY_HAND, content, greeting::older_nodes},
     status::nodes,
-    swarm::{BY_HAND, content, greeting::older_nodes},
 };
 
 pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {

@@ -26,8 +26,8 @@ use overlay_docker::{
     plugin::{Driver, DriverError},
 };
 use overlay_model::{
-    ClusterNetwork, HostGateway, Joining, MacAddress, Occasion, Place, PortRequest, Protocol,
-    SHORT_ID, Vni, policy::EndpointPolicy,
+    ClusterNetwork, HostGateway, Joining, MacAddress, Occasion, OverlayAddress, PortRequest,
+    Protocol, SHORT_ID, Vni, policy::EndpointPolicy,
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -57,9 +57,9 @@ use crate::{
         Agent,
         docker::records::{EndpointRecord, NetworkRecord, Records},
     },
+    host_network::temporary_interface,
+    member::{AttachPermit, Plane},
     owner::Amendment,
-    plumbing::temporary_interface,
-    swarm::{AttachPermit, Plane},
 };
 
 /// How long calls wait for the data plane on a manager of Docker's swarm. `docker swarm init --force-new-cluster` has 15 s
@@ -397,7 +397,11 @@ impl DockerDriver {
     async fn remove_abandoned(&self, vni: Vni, addresses: &[IpAddr]) -> Result<(), ApiError> {
         let plane = self.agent.plane()?;
         for &address in addresses {
-            let holder = plane.shared.directory().at(Place { vni, address }).cloned();
+            let holder = plane
+                .shared
+                .directory()
+                .at(OverlayAddress { vni, address })
+                .cloned();
             if let Some(holder) = holder.filter(|it| it.is_dockers) {
                 info!(
                     endpoint = holder.name,

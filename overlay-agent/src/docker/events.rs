@@ -22,7 +22,7 @@ use super::{
     driver::{DockerDriver, Scope},
     host, refused, swarm,
 };
-use crate::plumbing::boot::{AWAITS_DOCKER, DOCKER_PROXY};
+use crate::host_network::boot::{AWAITS_DOCKER, DOCKER_PROXY};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 

@@ -8,7 +8,7 @@ use overlay_model::PortRequest;
 
 use crate::{
     agent::docker::records::{BridgeRecord, RecordError, Records},
-    plumbing::docker_gateway,
+    host_network::docker_gateway,
 };
 
 const OPTION: &str = "com.docker.network.bridge.host_binding_ipv4";

@@ -13,7 +13,7 @@ use overlay_config::DockerSettings;
 use tokio::{net::UnixListener, time::sleep};
 
 use crate::{
-    plumbing::store,
+    host_network::store,
     problems::{Kind, Problem, Problems},
 };
 

@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::{
     agent::Agent,
-    swarm::{Access, Plane},
+    member::{Access, Plane},
 };
 
 /// How long after a missed deadline further calls fail at once.

@@ -9,7 +9,7 @@ use overlay_model::{HostPort, PortKey, TransitPools, upper_transit_pool};
 
 use super::{fail, ok, some_of, warn};
 use crate::{
-    plumbing::{
+    host_network::{
         docker_ranges::{BRIDGES, bridge},
         legacy,
     },

@@ -13,13 +13,13 @@ use tokio::time::{Instant, timeout_at};
 use super::{diagnose, docker_swarm::ready_nodes, fail, failure, finding, ok, warn};
 use crate::{
     agent::Agent,
+    member::{
+        Access, deferred,
+        questions::{Question, Questions},
+    },
     status::{
         managers::observed_nodes,
         nodes::{members, state},
-    },
-    swarm::{
-        Access, deferred,
-        questions::{Question, Questions},
     },
 };
 

@@ -13,7 +13,7 @@ use overlay_datapath::{
 };
 
 use super::{chain, fail, finding, is_nearly_full, ok, some_of, warn};
-use crate::{plumbing::endpoint_states, shared::Shared};
+use crate::{host_network::endpoint_states, shared::Shared};
 
 /// The mounts of the host, `proc_pid_mountinfo(5)`.
 const HOST_MOUNTS: &str = "/proc/1/mountinfo";

@@ -6,7 +6,7 @@ use overlay_docker::engine::{Engine, EngineError};
 use overlay_model::{Member, NodeId};
 use tokio::time::timeout;
 
-use crate::{agent::Agent, status::nodes::members, swarm::Access};
+use crate::{agent::Agent, member::Access, status::nodes::members};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 

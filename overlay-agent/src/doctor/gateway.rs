@@ -7,7 +7,7 @@ use overlay_model::{GatewayChoice, HostGateway};
 
 use super::{fail, ok, some_of, warn};
 use crate::{
-    plumbing::{GATEWAY_NAME, docker_gateway::NAME as BRIDGE, reliance},
+    host_network::{GATEWAY_NAME, docker_gateway::NAME as BRIDGE, reliance},
     shared::Shared,
 };
 

@@ -7,7 +7,7 @@ use overlay_config::Settings;
 
 use super::{fail, ok, warn};
 use crate::{
-    plumbing::{NFT, local_ports, neighbour_limit},
+    host_network::{NFT, local_ports, neighbour_limit},
     shared::Shared,
     upkeep::data_directory,
 };

@@ -50,11 +50,11 @@ use tokio::time::timeout;
 pub(crate) use self::bridge::{SOURCE_CHECK_ADVICE, spoofed_packets};
 use crate::{
     agent::{Agent, docker::Records},
+    member::{Plane, how_to_join},
     owner::{self, Owner},
     problems::{Kind, Listed},
     shared::Shared,
     status::{self, limits::DockerUse},
-    swarm::{Plane, how_to_join},
 };
 
 /// Runs all checks. Users and scripts see them in this order.

@@ -8,7 +8,7 @@ use overlay_datapath::control::planner::direct_routing;
 
 use super::{ok, warn};
 use crate::{
-    plumbing::{
+    host_network::{
         interface_name,
         nics::{Nic, below},
     },

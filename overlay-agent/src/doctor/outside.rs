@@ -7,7 +7,9 @@ use overlay_model::{PortPath, count};
 
 use super::{fail, ok, some_of, warn};
 use crate::{
-    plumbing::{GATEWAY_NAME, Overlap, boot::AWAITS_DOCKER, forwarding::Forwarding, lro, overlap},
+    host_network::{
+        GATEWAY_NAME, Overlap, boot::AWAITS_DOCKER, forwarding::Forwarding, lro, overlap,
+    },
     shared::Shared,
 };
 

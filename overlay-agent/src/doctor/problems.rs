@@ -7,8 +7,8 @@ use overlay_model::count;
 
 use super::{cluster::duration, finding, ok, some_of, warn};
 use crate::{
+    member::paths::Tested,
     problems::{Kind, Listed, Problem},
-    swarm::paths::Tested,
 };
 
 pub(super) const DOCKER: &str = "docker";

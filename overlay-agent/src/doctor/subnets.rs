@@ -5,7 +5,7 @@ use overlay_api::types::Check;
 use overlay_model::{Desired, Network};
 
 use super::{some_of, warn};
-use crate::{plumbing::routes_into, shared::Shared};
+use crate::{host_network::routes_into, shared::Shared};
 
 /// Subnets whose addresses the host also reaches elsewhere.
 pub(super) fn overlaps(shared: &Shared) -> Option<Check> {

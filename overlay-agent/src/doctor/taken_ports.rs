@@ -10,7 +10,7 @@ use overlay_model::{Protocol, PublishMode, PublishedPort};
 
 use super::{fail, some_of};
 use crate::{
-    plumbing::port_users::{listeners, owners},
+    host_network::port_users::{listeners, owners},
     shared::Shared,
 };
 

@@ -7,7 +7,7 @@ use overlay_model::{Encap, HostPolicy, Network, Node, UnderlayRoute, Xdp};
 
 use super::{chain, fail, ok, some_of, warn};
 use crate::{
-    plumbing::{KernelUnderlay, TUNNEL_NAME, holder_of, host_policies, interface_name},
+    host_network::{KernelUnderlay, TUNNEL_NAME, holder_of, host_policies, interface_name},
     shared::Shared,
 };
 

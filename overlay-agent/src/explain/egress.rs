@@ -9,10 +9,12 @@ use overlay_datapath::{
     },
 };
 use overlay_kernel::netlink::Socket;
-use overlay_model::{Encap, InterfaceEntry, PeerEntry, PeerId, Place, Protocol, RouteEntry, chain};
+use overlay_model::{
+    Encap, InterfaceEntry, OverlayAddress, PeerEntry, PeerId, Protocol, RouteEntry, chain,
+};
 
 use super::{delivery, ipsec, outside, path, query::Query, service, steps::Steps, switch};
-use crate::{doctor, plumbing::TUNNEL_NAME, shared::Shared};
+use crate::{doctor, host_network::TUNNEL_NAME, shared::Shared};
 
 /// Walks to the end or to the step that stops the packet; returns whether it arrives.
 pub(super) fn walk(
@@ -91,7 +93,7 @@ fn is_in_use(shared: &Shared, query: &Query, node: &str, steps: &mut Steps) -> b
 }
 
 /// The other node that leases an address. A node that is down has no routes.
-pub(super) fn lease_holder(shared: &Shared, place: Place) -> Option<String> {
+pub(super) fn lease_holder(shared: &Shared, place: OverlayAddress) -> Option<String> {
     let zone = shared.names.zone();
     let leases = zone.view().leases_of(place.vni);
     let around = leases.filter(|it| it.block.contains(&place.address));

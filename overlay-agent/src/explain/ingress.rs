@@ -4,7 +4,7 @@ use overlay_datapath::{
     bpf::KernelInspector,
     control::{Hook, Inspect as _, Key, OperationError, Program, Row},
 };
-use overlay_model::{Encap, PeerEntry, PeerId, Place};
+use overlay_model::{Encap, OverlayAddress, PeerEntry, PeerId};
 
 use super::{delivery, ipsec, path, query::Query, steps::Steps};
 use crate::shared::Shared;
@@ -81,7 +81,7 @@ fn sender(
     inspector: &KernelInspector,
     query: &Query,
 ) -> Result<Option<(PeerId, PeerEntry)>, OperationError> {
-    let place = Place {
+    let place = OverlayAddress {
         vni: query.network.vni,
         address: query.source.address,
     };

@@ -3,7 +3,7 @@
 use overlay_model::{HostPolicy, PeerEntry, UnderlayRoute};
 
 use super::steps::Steps;
-use crate::{plumbing::TUNNEL_NAME, shared::Shared};
+use crate::{host_network::TUNNEL_NAME, shared::Shared};
 
 const STEP: &str = "host's IPsec";
 

@@ -3,16 +3,21 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use overlay_kernel::netlink::Namespace;
-use overlay_model::{Attachment, Place, Protocol};
+use overlay_model::{Attachment, OverlayAddress, Protocol};
 
 use super::{port::Port, steps::Steps};
-use crate::{plumbing::port_users::listeners, shared::Shared};
+use crate::{host_network::port_users::listeners, shared::Shared};
 
 /// Docker's resolver listens there in every container.
 const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 /// Names those of the receivers on this node that would refuse the packet.
-pub(super) fn check(shared: &Shared, receivers: &[Place], port: Option<Port>, steps: &mut Steps) {
+pub(super) fn check(
+    shared: &Shared,
+    receivers: &[OverlayAddress],
+    port: Option<Port>,
+    steps: &mut Steps,
+) {
     let found = receivers.iter().filter_map(|place| {
         let endpoint = shared.directory().at(*place).cloned()?;
         refusal(

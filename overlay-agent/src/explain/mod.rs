@@ -27,7 +27,7 @@ use overlay_api::{
 use query::Query;
 use steps::Steps;
 
-use crate::{agent::Agent, problems::Kind, shared::Shared, swarm::known_claims};
+use crate::{agent::Agent, member::known_claims, problems::Kind, shared::Shared};
 
 pub(crate) async fn explain(agent: &Agent, mut call: Explain) -> Result<Explanation, ApiError> {
     port::split(&call.destination)?;

@@ -11,7 +11,7 @@ use overlay_model::{Attachment, InterfaceEntry, chain, is_link_local};
 use super::{firewall, host::HostRoute, published, query::Query, steps::Steps};
 use crate::{
     doctor,
-    plumbing::{DNS_ADDRESSES, DNS_PORT, GATEWAY_NAME, docker_gateway, host_address},
+    host_network::{DNS_ADDRESSES, DNS_PORT, GATEWAY_NAME, docker_gateway, host_address},
     shared::Shared,
 };
 

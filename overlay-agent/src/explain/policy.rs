@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use overlay_api::ApiError;
 use overlay_datapath::control::policy::{Counterpart, Source, SourcedList, Subject};
 use overlay_model::{
-    Network, Place, PublishMode,
+    Network, OverlayAddress, PublishMode,
     policy::{Direction, Names, ServicePolicy, short_name},
     rule::{Peer, Ports, Rule},
 };
@@ -14,10 +14,10 @@ use overlay_model::{
 use super::{host, port::Port, query::Query, steps::Steps};
 use crate::{
     agent::Agent,
+    host_network::{DNS_ADDRESSES, DNS_PORT},
+    member::{known_claims, policies::subject_at, questions::Question},
     owner::{self, Owner},
-    plumbing::{DNS_ADDRESSES, DNS_PORT},
     shared::Shared,
-    swarm::{known_claims, policies::subject_at, questions::Question},
 };
 
 /// The sender or the receiver.
@@ -110,7 +110,12 @@ async fn redirected(agent: &Agent, shared: &Shared, query: &Query) -> Option<(Ip
     if let Some((_, task)) = tasks.iter().find(|(_, it)| it.vni == vni) {
         return Some((task.address, target));
     }
-    let is_remote = |vni, address| shared.directory().at(Place { vni, address }).is_none();
+    let is_remote = |vni, address| {
+        shared
+            .directory()
+            .at(OverlayAddress { vni, address })
+            .is_none()
+    };
     let this = shared.desired().this;
     (published.mode == PublishMode::Ingress
         && published.address.is_none()
@@ -127,7 +132,7 @@ async fn end(
 ) -> Result<End, ApiError> {
     let (running, place) = (
         agent.plane()?,
-        Place {
+        OverlayAddress {
             vni: network.vni,
             address,
         },
@@ -156,7 +161,7 @@ async fn end(
     }
     // As in the programs, no rule for the network's subnet matches its gateway.
     let address = if network.gateways.contains(&address) {
-        crate::plumbing::DNS_ADDRESSES[usize::from(address.is_ipv6())]
+        crate::host_network::DNS_ADDRESSES[usize::from(address.is_ipv6())]
     } else {
         address
     };
@@ -172,7 +177,7 @@ async fn end(
     })
 }
 
-async fn ask_its_node(agent: &Agent, shared: &Shared, place: Place) -> Option<Subject> {
+async fn ask_its_node(agent: &Agent, shared: &Shared, place: OverlayAddress) -> Option<Subject> {
     let access = agent.access().ok()?;
     let mut claims = known_claims(&access, shared).await.into_iter();
     let (node, _) = claims.find(|(_, it)| it.vni == place.vni && it.address == place.address)?;
@@ -180,7 +185,11 @@ async fn ask_its_node(agent: &Agent, shared: &Shared, place: Place) -> Option<Su
 }
 
 /// The rules of the network and of the service.
-fn by_cluster(shared: &Shared, place: Place, service: Option<ServicePolicy>) -> Option<Subject> {
+fn by_cluster(
+    shared: &Shared,
+    place: OverlayAddress,
+    service: Option<ServicePolicy>,
+) -> Option<Subject> {
     let mut subject = Subject::of_network(shared.desired().network_by_vni(place.vni)?);
     subject.own.service = service;
     Some(subject)

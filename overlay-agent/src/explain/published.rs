@@ -7,7 +7,7 @@ use overlay_datapath::{
     bpf::{KernelInspector, SNAT_IPV4, SNAT_IPV6, program_name},
     control::{Hook, Inspect as _, OperationError, Program, Row, Table},
 };
-use overlay_model::{DirectPath, Place, PortEntry, PortKey, Protocol, PublishedPort};
+use overlay_model::{DirectPath, OverlayAddress, PortEntry, PortKey, Protocol, PublishedPort};
 
 use super::{
     firewall, host,
@@ -25,7 +25,7 @@ pub(super) fn is_external(shared: &Shared, client: IpAddr, address: IpAddr) -> b
     let is_endpoint = |vni| {
         shared
             .directory()
-            .at(Place {
+            .at(OverlayAddress {
                 vni,
                 address: client,
             })

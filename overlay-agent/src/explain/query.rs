@@ -8,7 +8,7 @@ use std::{
 };
 
 use overlay_api::ApiError;
-use overlay_model::{Attachment, ClusterNetwork, Network, Place, Vni};
+use overlay_model::{Attachment, ClusterNetwork, Network, OverlayAddress, Vni};
 
 use super::{egress::lease_holder, path::Carriage, port::Port, steps::Steps};
 use crate::{
@@ -48,7 +48,7 @@ enum Reference<'a> {
     /// Endpoints of this node.
     Endpoints(&'a str, Vec<Arc<Attachment>>),
     /// Another name that DNS knows in the cluster.
-    Name(String, Vec<Place>),
+    Name(String, Vec<OverlayAddress>),
     /// A name outside of the cluster.
     Outside(&'a str, Vec<IpAddr>),
 }
@@ -81,7 +81,7 @@ impl Query {
 
     /// The error if neither side is on this node.
     pub(super) fn not_on_this_node(&self, shared: &Shared) -> ApiError {
-        let source = Place {
+        let source = OverlayAddress {
             address: self.source.address,
             ..self.target()
         };
@@ -109,8 +109,8 @@ impl Query {
     }
 
     /// The destination in its network.
-    pub(super) fn target(&self) -> Place {
-        Place {
+    pub(super) fn target(&self) -> OverlayAddress {
+        OverlayAddress {
             vni: self.network.vni,
             address: self.destination.address,
         }
@@ -173,10 +173,12 @@ impl<'a> Reference<'a> {
         networks: BTreeSet<Vni>,
     ) -> Result<Option<Self>, ApiError> {
         let zone = shared.names.zone();
-        let mut places: Option<Vec<Place>> = None;
+        let mut places: Option<Vec<OverlayAddress>> = None;
         for vni in networks {
             if let Some(addresses) = overlay_dns::addresses_of(&zone, vni, text) {
-                let found = addresses.into_iter().map(|address| Place { vni, address });
+                let found = addresses
+                    .into_iter()
+                    .map(|address| OverlayAddress { vni, address });
                 places.get_or_insert_default().extend(found);
             }
         }
@@ -258,7 +260,10 @@ impl<'a> Reference<'a> {
             1 => String::new(),
             all => format!(", the first of {all} addresses"),
         };
-        let mut endpoint = shared.directory().at(Place { vni, address }).cloned();
+        let mut endpoint = shared
+            .directory()
+            .at(OverlayAddress { vni, address })
+            .cloned();
         match self {
             Self::Address(_) => {}
             // A disconnected endpoint is not found by its address.

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::{explain_here, port, task_names::with_full_names};
 use crate::{
     agent::Agent,
-    swarm::{
+    member::{
         all_claims, deferred,
         questions::{Question, Questions},
     },

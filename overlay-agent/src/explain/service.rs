@@ -6,7 +6,7 @@ use overlay_datapath::{
     bpf::KernelInspector,
     control::{Inspect as _, Key, OperationError, Row},
 };
-use overlay_model::{BackendEntry, BackendId, Place, RingSpan, SLOTS, VipEntry};
+use overlay_model::{BackendEntry, BackendId, OverlayAddress, RingSpan, SLOTS, VipEntry};
 
 use super::{
     listener,
@@ -67,7 +67,7 @@ pub(super) fn reach(
     (carriage, port): (Carriage, Option<Port>),
     steps: &mut Steps,
 ) -> bool {
-    let places: Vec<Place> = tasks.iter().map(|task| task.place).collect();
+    let places: Vec<OverlayAddress> = tasks.iter().map(|task| task.place).collect();
     listener::check(shared, &places, port, steps);
     path::to_tasks(shared, tasks, carriage, steps)
 }

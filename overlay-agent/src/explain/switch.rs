@@ -7,7 +7,7 @@ use overlay_datapath::{
     control::{Inspect as _, Key, OperationError, Row},
 };
 use overlay_model::{
-    Place, count,
+    OverlayAddress, count,
     switch::{ALL_HOSTS, BROADCAST, List, ListenerKey, UNCHECKED},
 };
 
@@ -64,7 +64,7 @@ fn listeners(
     query: &Query,
     address: IpAddr,
 ) -> Result<Option<String>, OperationError> {
-    let group = Place {
+    let group = OverlayAddress {
         address,
         ..query.target()
     };

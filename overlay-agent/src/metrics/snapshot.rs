@@ -11,10 +11,11 @@ use overlay_api::{
 };
 use overlay_cluster::{manager::Manager, state::State};
 use overlay_metrics::{Certificates, Consensus, Plane, Snapshot};
-use overlay_model::{Place, ServiceId, TaskState, Vni};
+use overlay_model::{OverlayAddress, ServiceId, TaskState, Vni};
 
 use super::{Collector, process};
 use crate::{
+    member::Access,
     problems::Kind,
     shared::Shared,
     status::{
@@ -22,7 +23,6 @@ use crate::{
         stats, status,
         traffic::totals,
     },
-    swarm::Access,
 };
 
 const TASK_STATES: [TaskState; 4] = [
@@ -110,7 +110,7 @@ fn tasks(shared: &Shared, access: &Access) -> BTreeMap<(String, TaskState), u64>
     let mut counts: BTreeMap<(ServiceId, TaskState), u64> = BTreeMap::new();
     for attachment in shared.directory().iter() {
         let address = attachment.addresses().next();
-        let place = address.map(|address| Place {
+        let place = address.map(|address| OverlayAddress {
             vni: attachment.vni,
             address,
         });

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use overlay_api::{ApiError, advice::restart_agent, types::AttachRequest};
 use overlay_config::Cluster;
 use overlay_kernel::netlink::Namespace;
-use overlay_model::{ClusterNetwork, Desired, MacAddress, Network, Place};
+use overlay_model::{ClusterNetwork, Desired, MacAddress, Network, OverlayAddress};
 use tracing::warn;
 
 use super::{
@@ -131,12 +131,14 @@ impl Owner {
         let chosen = self.with_addresses(&desired, network, &directory, choose)?;
         drop(directory);
         let (vni, address) = (network.vni, chosen.addr());
-        self.shared.directory_mut().reserve(Place { vni, address });
+        self.shared
+            .directory_mut()
+            .reserve(OverlayAddress { vni, address });
         Ok(chosen)
     }
 
     /// Frees an address that was reserved and not used.
-    pub(crate) fn release_address(&self, place: Place) {
+    pub(crate) fn release_address(&self, place: OverlayAddress) {
         self.shared.directory_mut().release(place);
     }
 
@@ -147,7 +149,7 @@ impl Owner {
         directory: &Directory,
         choose: impl FnOnce(Addresses<'_>) -> T,
     ) -> T {
-        let exact = |place: Place| self.reconciler.exact(place);
+        let exact = |place: OverlayAddress| self.reconciler.exact(place);
         choose(Addresses {
             desired,
             network,

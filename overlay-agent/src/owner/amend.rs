@@ -18,7 +18,7 @@ use tracing::warn;
 
 use super::{EndpointChange, Owner, addresses::Chosen, interface::refused};
 use crate::{
-    plumbing::{foreign, routes},
+    host_network::{foreign, routes},
     problems::{Kind, Problem, RETRYING},
 };
 

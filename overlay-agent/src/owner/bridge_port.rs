@@ -9,7 +9,7 @@ use overlay_model::{Attachment, BridgePort, Desired, chain};
 use tracing::warn;
 
 use super::Owner;
-use crate::plumbing::docker_gateway;
+use crate::host_network::docker_gateway;
 
 impl Owner {
     /// Looks for the bridge port of an endpoint's container. If the programs cannot watch it, a container with a policy

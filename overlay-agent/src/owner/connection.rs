@@ -5,7 +5,7 @@ use std::sync::Arc;
 use overlay_api::ApiError;
 use overlay_datapath::control::OperationError;
 use overlay_dns::NetnsFile;
-use overlay_model::{Attachment, Place, chain};
+use overlay_model::{Attachment, OverlayAddress, chain};
 use tracing::{info, warn};
 
 use super::{EndpointChange, Owner, interface::refused, store::StoreError};
@@ -88,7 +88,11 @@ impl Owner {
     }
 
     /// Isolates an endpoint and saves the reason; `None` if there is no such endpoint.
-    pub(super) fn isolate(&mut self, place: Place, reason: String) -> Option<Arc<Attachment>> {
+    pub(super) fn isolate(
+        &mut self,
+        place: OverlayAddress,
+        reason: String,
+    ) -> Option<Arc<Attachment>> {
         let present = self.shared.directory().at(place).cloned()?;
         let attachment = Arc::new(Attachment {
             conflict: Some(reason),
@@ -146,7 +150,7 @@ impl Owner {
         let interface = &attachment.host_interface;
         let device = self
             .reconciler
-            .plumbing()
+            .host_network()
             .remove(interface, attachment.host_ifindex);
         self.end_flows();
         self.summarise_policies();
@@ -155,7 +159,9 @@ impl Owner {
         if let Some(gone) = gone {
             self.note_detached(&gone);
             let vni = gone.vni;
-            let places = gone.addresses().map(|address| Place { vni, address });
+            let places = gone
+                .addresses()
+                .map(|address| OverlayAddress { vni, address });
             self.cooldown.begin(places);
             self.forget_resolver(&gone);
             for kind in [Kind::Routes, Kind::File, Kind::Group] {

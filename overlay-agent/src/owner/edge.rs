@@ -9,7 +9,7 @@ use tracing::warn;
 
 use super::{DataPlaneError, Owner};
 use crate::{
-    plumbing::{
+    host_network::{
         boot::{AWAITS_DOCKER, DOCKER_PROXY},
         front,
     },

@@ -6,7 +6,7 @@ use overlay_kernel::{netlink, xfrm};
 
 use super::store::StoreError;
 use crate::{
-    plumbing::{GatewayError, TunnelError},
+    host_network::{GatewayError, TunnelError},
     supervisor::TaskError,
 };
 

@@ -13,7 +13,7 @@ use tracing::info;
 
 use super::{Allocation, Owner, gateway_record::GatewayRecord};
 use crate::{
-    plumbing::{docker_bridges::MAX_PORTS, docker_gateway, docker_ranges, reliance},
+    host_network::{docker_bridges::MAX_PORTS, docker_gateway, docker_ranges, reliance},
     shared::Directory,
 };
 

@@ -10,7 +10,7 @@ use overlay_model::{Attachment, Network, chain};
 use tracing::warn;
 
 use super::{Allocation, Owner, addresses::Chosen};
-use crate::plumbing::{
+use crate::host_network::{
     DNS_V4, DNS_V6, InterfaceConfig, KernelPlumbing, Pair, PairSpec, host_interface,
     routes::everywhere, temporary_interface,
 };
@@ -46,12 +46,12 @@ impl Owner {
             mtu: allocation.mtu,
             interface: namespace.is_none().then(|| temporary_interface(id)),
         };
-        let plumbing = self.reconciler.plumbing();
+        let host_network = self.reconciler.host_network();
         let created = if let Some(namespace) = namespace {
-            plumbing.create_pair(&spec, namespace)
+            host_network.create_pair(&spec, namespace)
         } else {
             let host = Namespace::current().map_err(|error| ApiError::internal(&error))?;
-            plumbing.create_pair(&spec, &host)
+            host_network.create_pair(&spec, &host)
         };
         created.map_err(|error| refused(&error))
     }
@@ -65,7 +65,7 @@ impl Owner {
         is_task: bool,
     ) -> Result<(), ApiError> {
         self.reconciler
-            .plumbing()
+            .host_network()
             .configure_pair(
                 pair,
                 namespace,
@@ -111,7 +111,7 @@ impl Owner {
             namespace: present.namespace,
         };
         self.reconciler
-            .plumbing()
+            .host_network()
             .configure_pair(&mut pair, &namespace, &config)
             .map_err(|error| refused(&error))?;
         self.arrived(present, (path, &namespace), pair.interface)
@@ -186,8 +186,8 @@ impl Owner {
     }
 
     pub(crate) fn remove_interface(&mut self, pair: &Pair) {
-        let plumbing = self.reconciler.plumbing();
-        if let Err(error) = plumbing.remove(&pair.host_interface, pair.host_ifindex) {
+        let host_network = self.reconciler.host_network();
+        if let Err(error) = host_network.remove(&pair.host_interface, pair.host_ifindex) {
             warn!(
                 error = chain(&error),
                 interface = pair.host_interface,

@@ -40,7 +40,7 @@ use overlay_datapath::{
         policy::IdentityChanges,
     },
 };
-use overlay_model::{Attachment, Exact, Place, Protocol, ServiceChange, Vni};
+use overlay_model::{Attachment, Exact, OverlayAddress, Protocol, ServiceChange, Vni};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, trace};
 
@@ -60,7 +60,7 @@ pub(crate) use self::{
     },
 };
 use crate::{
-    plumbing::{KernelPlumbing, KernelUnderlay},
+    host_network::{KernelPlumbing, KernelUnderlay},
     shared::{Shared, Summary},
 };
 
@@ -84,9 +84,9 @@ pub(crate) enum Command {
     /// Apply the changed names and rules of services and of other nodes' endpoints.
     Identify(IdentityChanges),
     /// Apply changed routes of single addresses.
-    Reroute(Vec<(Place, Option<Exact>)>),
+    Reroute(Vec<(OverlayAddress, Option<Exact>)>),
     /// Isolate the endpoint with this address, for this reason.
-    Isolate(Place, String, Answer<Option<Arc<Attachment>>>),
+    Isolate(OverlayAddress, String, Answer<Option<Arc<Attachment>>>),
     /// A device may be gone.
     LinkGone(u32),
     /// Repair those of these devices that are ours and damaged.
@@ -227,7 +227,9 @@ impl Owner {
                 self.finish_balancing(written);
             }
             Command::SharePortsWithDocker(ports) => {
-                self.reconciler.plumbing().share_ports_with_docker(ports);
+                self.reconciler
+                    .host_network()
+                    .share_ports_with_docker(ports);
             }
             Command::Identify(changes) => self.identify(changes),
             Command::ForgetInherited(Awaited { nodes, blocks }) => {
@@ -308,7 +310,7 @@ impl Owner {
         }
     }
 
-    fn reroute(&mut self, moved: &[(Place, Option<Exact>)]) {
+    fn reroute(&mut self, moved: &[(OverlayAddress, Option<Exact>)]) {
         match self.reconciler.reroute(moved) {
             Ok(changes) => trace!(changes, "updated routes to remote endpoints"),
             Err(error) => {

@@ -11,7 +11,7 @@ use overlay_kernel::netlink::Namespace;
 use overlay_model::{Attachment, Network, Protocol, chain, policy::targets, rule::Ports};
 use tracing::warn;
 
-use crate::plumbing::socket_lists::{read, sockets};
+use crate::host_network::socket_lists::{read, sockets};
 
 /// States in the kernel's lists.
 const LISTEN: &str = "0A";

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use super::{KernelReconciler, Owner, edge::FORWARDING};
 use crate::{
     clock::unix_time,
-    plumbing::{PoolUsers, firewall::has_docker_run, legacy::Record, lro},
+    host_network::{PoolUsers, firewall::has_docker_run, legacy::Record, lro},
     problems::{Kind, Problem, RETRYING},
 };
 
@@ -36,7 +36,7 @@ pub(super) fn ensure_probes(
     settings: &Settings,
 ) -> Vec<ProbeEndpoint> {
     let this = settings.advertised(reconciler.desired().this);
-    let ensured = namespace.map(|it| reconciler.plumbing().ensure_probes(it, this));
+    let ensured = namespace.map(|it| reconciler.host_network().ensure_probes(it, this));
     let ensured = ensured.unwrap_or(Ok(Vec::new()));
     ensured
         .inspect_err(|error| warn!(error = chain(error), "{NO_PROBES}"))
@@ -50,7 +50,7 @@ impl Owner {
             || suspects.changed.iter().any(|ifindex| {
                 let is_ours = self.reconciler.is_own_device(*ifindex)
                     || self.shared.directory().by_ifindex(*ifindex).is_some();
-                is_ours && self.reconciler.plumbing().is_down(*ifindex)
+                is_ours && self.reconciler.host_network().is_down(*ifindex)
             });
         if is_damaged {
             self.repair_now();
@@ -164,7 +164,7 @@ impl Owner {
         };
         let relocated = self
             .reconciler
-            .plumbing()
+            .host_network()
             .relocate_pools(users)
             .map_err(|error| {
                 OperationError::new(
@@ -182,7 +182,7 @@ impl Owner {
         }
         if let Some(gateway) = self.reconciler.gateway() {
             self.reconciler
-                .plumbing()
+                .host_network()
                 .follow_routing_rules(gateway, pools)?;
         }
         Ok(())
@@ -206,7 +206,7 @@ impl Owner {
 
     /// Removes every endpoint whose interface is gone.
     fn forget_gone(&mut self) -> Result<Vec<Repair>, OperationError> {
-        let ends = self.reconciler.plumbing().host_ends()?;
+        let ends = self.reconciler.host_network().host_ends()?;
         let mut gone = self.shared.directory().host_ends();
         for end in ends {
             gone.remove(&end.ifindex);
@@ -228,13 +228,13 @@ impl Owner {
 
     /// Brings up host ends that were set down.
     fn set_ends_up(&mut self) -> Result<Vec<Repair>, OperationError> {
-        let ends = self.reconciler.plumbing().host_ends()?;
+        let ends = self.reconciler.host_network().host_ends()?;
         let mut repairs = Vec::new();
         for end in ends.iter().filter(|end| !end.is_up) {
             let Some(attachment) = self.shared.directory().by_ifindex(end.ifindex).cloned() else {
                 continue;
             };
-            match self.reconciler.plumbing().set_up(end) {
+            match self.reconciler.host_network().set_up(end) {
                 Ok(()) => repairs.push(Repair {
                     kind: DriftKind::Endpoint,
                     object: format!("{} in {}", attachment.name, attachment.network),
@@ -251,7 +251,7 @@ impl Owner {
         let Some(attachment) = self.shared.directory().by_ifindex(ifindex).cloned() else {
             return;
         };
-        let end = self.reconciler.plumbing().host_end(ifindex);
+        let end = self.reconciler.host_network().host_end(ifindex);
         let is_there = end.map_or(true, |end| {
             end.is_some_and(|end| end.name == attachment.host_interface)
         });
@@ -277,7 +277,7 @@ impl Owner {
 
     /// Restores the gateway's rules, and adapts them to the host's.
     pub(crate) fn follow_firewall(&mut self) {
-        self.reconciler.plumbing().forget_firewall();
+        self.reconciler.host_network().forget_firewall();
         let mut repairs = Vec::new();
         if self.reconciler.repair_gateway(&mut repairs).is_err() || self.lacks_device() {
             // That lists the failure, and has it tried again.
@@ -291,7 +291,7 @@ impl Owner {
 
     /// A script for 0.4.0 may add its rules after the agent's start. Once containers run, `doctor` asks for the setting instead.
     fn follow_legacy_rules(&mut self) {
-        if !self.reconciler.plumbing().has_legacy_rules()
+        if !self.reconciler.host_network().has_legacy_rules()
             || self.reconciler.transit_pools().are_legacy
             || self.shared.settings.outside.legacy_addresses.is_some()
             || self.shared.directory().len() > 0
@@ -305,7 +305,7 @@ impl Owner {
             );
         }
         info!("using legacy addresses because firewall rules name them");
-        self.reconciler.plumbing().use_legacy_addresses();
+        self.reconciler.host_network().use_legacy_addresses();
         self.refresh();
     }
 

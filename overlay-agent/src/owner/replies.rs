@@ -9,7 +9,7 @@ use overlay_model::{
 
 use super::{Owner, interface::gateway_of};
 use crate::{
-    plumbing::{docker_gateway, routes},
+    host_network::{docker_gateway, routes},
     problems::{Kind, Problem},
     shared::Directory,
 };

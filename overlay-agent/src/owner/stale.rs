@@ -17,7 +17,7 @@ use overlay_model::{
 };
 
 use super::{DataPlaneError, Owner};
-use crate::plumbing::front;
+use crate::host_network::front;
 
 /// More searches by the kernel take longer than one listing of all entries.
 const MAX_SELECTIONS: usize = 6;

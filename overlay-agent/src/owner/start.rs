@@ -11,7 +11,8 @@ use overlay_datapath::{
 };
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{
-    Attachment, Desired, DirectPath, Encap, FIRST_LOCAL_NUMBER, Place, TransitPools, Xdp, chain,
+    Attachment, Desired, DirectPath, Encap, FIRST_LOCAL_NUMBER, OverlayAddress, TransitPools, Xdp,
+    chain,
 };
 use tracing::{info, warn};
 
@@ -25,7 +26,7 @@ use super::{
     stale::Stale,
 };
 use crate::{
-    plumbing::{
+    host_network::{
         DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay, PoolUsers,
         boot::{AWAITS_DOCKER, has_data_plane},
         legacy, local_ports, lro, neighbour_limit, open_dns_namespace,
@@ -52,14 +53,14 @@ pub(crate) fn start(
 ) -> Result<Owner, DataPlaneError> {
     neighbour_limit::raise();
     lro::disable();
-    let mut plumbing = KernelPlumbing::open(settings.port, &settings.run_dir)?;
-    plumbing.set_interface_kind(settings.interfaces);
+    let mut host_network = KernelPlumbing::open(settings.port, &settings.run_dir)?;
+    host_network.set_interface_kind(settings.interfaces);
     if let Cluster::Swarm(swarm) = &settings.cluster {
-        plumbing.reserve_gossip_port(swarm.gossip_port);
+        host_network.reserve_gossip_port(swarm.gossip_port);
     }
     let mut pools = TransitPools::default();
     let mut dns_namespace = None;
-    let is_first = !plumbing.has_tunnel()? && !is_mounted(&settings.run_dir);
+    let is_first = !host_network.has_tunnel()? && !is_mounted(&settings.run_dir);
     let were_legacy = Store::has_legacy_addresses(&settings.data_dir)?;
     let are_legacy = keeps_legacy_addresses(&settings, were_legacy)?;
     if settings.outside.enabled {
@@ -69,10 +70,10 @@ pub(crate) fn start(
             .filter_map(|(_, service)| service.as_ref());
         let users = PoolUsers {
             // Whoever changes the setting wants the endpoints to move.
-            has_endpoints: are_legacy == were_legacy && !plumbing.host_ends()?.is_empty(),
+            has_endpoints: are_legacy == were_legacy && !host_network.host_ends()?.is_empty(),
             has_ports: services.any(|service| !service.ports.is_empty()),
         };
-        pools = plumbing.enable_gateway(
+        pools = host_network.enable_gateway(
             settings.outside.pools,
             are_legacy,
             plan.desired.this,
@@ -81,16 +82,16 @@ pub(crate) fn start(
         dns_namespace = dns_namespace_for(&settings.dns);
     }
     if let Some(namespace) = &dns_namespace {
-        plumbing.use_dns_namespace(Arc::clone(namespace));
+        host_network.use_dns_namespace(Arc::clone(namespace));
     }
     if settings.dns.enabled {
         let mut addresses = settings.dns.addresses.iter();
         let is_inside = dns_namespace.is_some() && addresses.all(|it| DNS_ADDRESSES.contains(it));
-        plumbing.reserve_dns_port(settings.dns.port, !is_inside);
+        host_network.reserve_dns_port(settings.dns.port, !is_inside);
     }
     let (run_dir, data_dir) = (settings.run_dir.clone(), settings.data_dir.clone());
     let outside = (pools, dns_namespace);
-    take_over(settings, plan, plumbing, outside, listeners).inspect_err(|_| {
+    take_over(settings, plan, host_network, outside, listeners).inspect_err(|_| {
         if is_first && let Err(error) = remove_datapath(&run_dir).and_then(|()| Ok(Store::remove_if_unused(&data_dir)?)) {
             warn!(
                 error = chain(&error),
@@ -145,7 +146,7 @@ fn probe_namespace_for(settings: &Settings) -> Option<Arc<Namespace>> {
 fn take_over(
     settings: Settings,
     plan: Plan,
-    mut plumbing: KernelPlumbing,
+    mut host_network: KernelPlumbing,
     outside: (TransitPools, Option<Arc<Namespace>>),
     listeners: Listeners,
 ) -> Result<Owner, DataPlaneError> {
@@ -159,7 +160,7 @@ fn take_over(
         );
     }
     let store = Store::open(&settings.data_dir)?;
-    let (tunnel, _) = plumbing.tunnel()?;
+    let (tunnel, _) = host_network.tunnel()?;
     let pins = Pins::prepare(&settings.run_dir, &settings.limits)?;
 
     let desired = Arc::new(plan.desired);
@@ -174,16 +175,16 @@ fn take_over(
         host: own_cookie(),
     };
     if sockets.are_balanced && sockets.host.is_some() {
-        plumbing.rely_on_checked_binds();
+        host_network.rely_on_checked_binds();
     }
     let mut cooldown = store.cooldown();
-    let directory = restore(&store, &mut cooldown, &mut plumbing, &desired, pools)?;
+    let directory = restore(&store, &mut cooldown, &mut host_network, &desired, pools)?;
 
     let underlay = KernelUnderlay::open(&settings)?;
     let dependencies = Dependencies {
         datapath,
         underlay,
-        plumbing,
+        host_network,
     };
     let mut reconciler: KernelReconciler =
         Reconciler::new(dependencies, Arc::clone(&desired), settings.encap, tunnel)
@@ -208,7 +209,7 @@ fn take_over(
     let programmed = started.elapsed();
     info!(changes = written, took = ?programmed, endpoints = directory.len(), "the data plane is in sync");
 
-    reconciler.plumbing().release_local_ports();
+    reconciler.host_network().release_local_ports();
     remove_unfinished(&mut reconciler, &directory)?;
     if let Err(error) = complete_takeover(&mut reconciler) {
         warn!(
@@ -302,11 +303,11 @@ fn xdp(settings: &Settings, features: &Features) -> Xdp {
 fn restore(
     store: &Store,
     cooldown: &mut Cooldown,
-    plumbing: &mut KernelPlumbing,
+    host_network: &mut KernelPlumbing,
     desired: &Desired,
     pools: TransitPools,
 ) -> Result<Directory, DataPlaneError> {
-    let ends = plumbing.host_ends()?.into_iter();
+    let ends = host_network.host_ends()?.into_iter();
     let ends: BTreeMap<u32, String> = ends.map(|end| (end.ifindex, end.name)).collect();
     let mut directory = Directory::default();
     for mut attachment in store.load()? {
@@ -324,7 +325,11 @@ fn restore(
             );
             super::bridge_port::close_abandoned(&attachment, desired);
             let vni = attachment.vni;
-            cooldown.begin(attachment.addresses().map(|address| Place { vni, address }));
+            cooldown.begin(
+                attachment
+                    .addresses()
+                    .map(|address| OverlayAddress { vni, address }),
+            );
             store.remove(&attachment.id)?;
         }
     }
@@ -371,15 +376,16 @@ fn remove_unfinished(
     reconciler: &mut KernelReconciler,
     directory: &Directory,
 ) -> Result<(), OperationError> {
-    let plumbing = reconciler.plumbing();
-    for end in plumbing.host_ends()? {
-        if directory.by_ifindex(end.ifindex).is_none() && plumbing.host_end(end.ifindex)?.is_some()
+    let host_network = reconciler.host_network();
+    for end in host_network.host_ends()? {
+        if directory.by_ifindex(end.ifindex).is_none()
+            && host_network.host_end(end.ifindex)?.is_some()
         {
             warn!(
                 interface = end.name,
                 "removing the interface of a partially created endpoint"
             );
-            plumbing.remove(&end.name, end.ifindex)?;
+            host_network.remove(&end.name, end.ifindex)?;
         }
     }
     Ok(())

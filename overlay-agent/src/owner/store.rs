@@ -23,7 +23,7 @@ use serde::Deserialize;
 use tracing::{info, warn};
 
 use super::{addresses::Cooldown, gateway_record::GatewayRecord};
-use crate::plumbing::{host_interface, legacy::Record};
+use crate::host_network::{host_interface, legacy::Record};
 
 const DIRECTORY: &str = "endpoints";
 const EXTENSION: &str = "json";

@@ -9,13 +9,13 @@ use overlay_kernel::xfrm::{self, XfrmSocket};
 use overlay_model::{Attachment, chain, count};
 
 use super::{DataPlaneError, Store};
-use crate::plumbing::{KernelPlumbing, KernelTraffic, TunnelError, store};
+use crate::host_network::{KernelPlumbing, KernelTraffic, TunnelError, store};
 
 /// Removes all kernel state and returns what was removed. The devices of another agent are left in place.
 pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlaneError> {
     // The port is unused, because nothing is created.
-    let mut plumbing = KernelPlumbing::open(0, run_dir)?;
-    let is_ours = match plumbing.has_tunnel() {
+    let mut host_network = KernelPlumbing::open(0, run_dir)?;
+    let is_ours = match host_network.has_tunnel() {
         Ok(_) => true,
         Err(TunnelError::OtherAgent { .. } | TunnelError::Foreign) => false,
         Err(error) => return Err(error.into()),
@@ -34,7 +34,7 @@ pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlan
         removed.push(count(pins as u64, "pinned eBPF object"));
     }
     if is_ours {
-        removed.extend(remove_devices(&mut plumbing)?);
+        removed.extend(remove_devices(&mut host_network)?);
     }
     // A namespace has only one agent: if the device is ours, the xfrm states are as well.
     let xfrm_entries = if is_ours { remove_xfrm()? } else { 0 };
@@ -50,10 +50,10 @@ pub(crate) fn remove_datapath(run_dir: &Path) -> Result<(), DataPlaneError> {
     remove_filters(run_dir, &mut *KernelTraffic::open()?)?;
     remove_pins(run_dir)?;
     // The port is unused, because nothing is created.
-    let mut plumbing = KernelPlumbing::open(0, run_dir)?;
-    plumbing.remove_gateway()?;
-    plumbing.remove_tunnel()?;
-    plumbing.release_local_ports();
+    let mut host_network = KernelPlumbing::open(0, run_dir)?;
+    host_network.remove_gateway()?;
+    host_network.remove_tunnel()?;
+    host_network.release_local_ports();
     Ok(())
 }
 
@@ -96,28 +96,28 @@ pub(crate) fn remove_records(
 }
 
 /// Removes the interfaces of all endpoints; returns their names.
-fn remove_interfaces(plumbing: &mut KernelPlumbing) -> Result<Vec<String>, DataPlaneError> {
+fn remove_interfaces(host_network: &mut KernelPlumbing) -> Result<Vec<String>, DataPlaneError> {
     let mut removed = Vec::new();
-    for end in plumbing.host_ends()? {
-        if plumbing.host_end(end.ifindex)?.is_none() {
+    for end in host_network.host_ends()? {
+        if host_network.host_end(end.ifindex)?.is_none() {
             continue;
         }
-        plumbing.remove(&end.name, end.ifindex)?;
+        host_network.remove(&end.name, end.ifindex)?;
         removed.push(format!("interface {}", end.name));
     }
     Ok(removed)
 }
 
 /// Returns the names of what was removed.
-fn remove_devices(plumbing: &mut KernelPlumbing) -> Result<Vec<String>, DataPlaneError> {
-    let mut removed = remove_interfaces(plumbing)?;
-    removed.extend(plumbing.remove_gateway()?);
+fn remove_devices(host_network: &mut KernelPlumbing) -> Result<Vec<String>, DataPlaneError> {
+    let mut removed = remove_interfaces(host_network)?;
+    removed.extend(host_network.remove_gateway()?);
     removed.extend(
-        plumbing
+        host_network
             .remove_tunnel()?
             .iter()
             .map(|name| format!("interface {name}")),
     );
-    plumbing.release_local_ports();
+    host_network.release_local_ports();
     Ok(removed)
 }

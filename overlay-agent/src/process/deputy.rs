@@ -28,7 +28,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::{plumbing::helper, upkeep::dns};
+use crate::{host_network::helper, upkeep::dns};
 
 /// The subcommand that calls [`deputise`].
 pub const DEPUTY: &str = "deputy";

@@ -36,12 +36,13 @@ pub use self::{
 };
 use crate::{
     agent::{Agent, docker::Records, task_networks},
-    docker, doctor, explain, metrics,
+    docker, doctor, explain,
+    host_network::{self, boot, firewall::Firewall},
+    member::{Lifecycle, Plane, Planes},
+    metrics,
     owner::DataPlaneError,
-    plumbing::{self, boot, firewall::Firewall},
     problems::Problems,
     supervisor::{Supervisor, TaskError},
-    swarm::{Lifecycle, Plane, Planes},
     upkeep::{
         self,
         data_directory::{self, DATA_LOCK},
@@ -66,7 +67,7 @@ pub fn run(settings: Settings, cancel: CancellationToken) -> BoxFuture<'static, 
 }
 
 async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<()> {
-    plumbing::store::adopt();
+    host_network::store::adopt();
     systemd::check_bpf_mount()?;
     docker::stand_by(&settings, &cancel).await?;
     if cancel.is_cancelled() {
@@ -180,10 +181,10 @@ pub fn check_upgrade() -> Result<()> {
 
 fn prepare_host(settings: &Settings) -> Result<Features, DataPlaneError> {
     file_limit::raise();
-    plumbing::make_sysctls_writable();
-    plumbing::procfs::mount_below(&settings.run_dir);
+    host_network::make_sysctls_writable();
+    host_network::procfs::mount_below(&settings.run_dir);
     let features = Features::probe(settings.attach)?;
-    plumbing::require(&mut Socket::open()?, settings.interfaces, &features.kernel)?;
+    host_network::require(&mut Socket::open()?, settings.interfaces, &features.kernel)?;
     Ok(features)
 }
 
@@ -198,7 +199,7 @@ async fn start_swarm(
     let (lifecycle, mut failures) = Lifecycle::new(settings.clone(), swarm, planes, reports);
     let lifecycle = Arc::new(lifecycle);
     // Before the first request: the new agent continues where the last one stopped.
-    if let Some(key) = crate::swarm::stored_key::get(&settings.run_dir) {
+    if let Some(key) = crate::member::stored_key::get(&settings.run_dir) {
         // The next step reports it if the files stay locked.
         drop(lifecycle.disk().unlock(&key));
     }

@@ -22,8 +22,8 @@ use tracing::{debug, info, warn};
 
 use crate::{
     docker::{self, CANNOT_START},
+    host_network::{boot, docker_gateway, release_ports, store},
     owner::Store,
-    plumbing::{boot, docker_gateway, release_ports, store},
 };
 
 /// Time between two looks for the agent.

@@ -16,8 +16,8 @@ use overlay_model::{ClusterView, NodeId, Role};
 use super::lock::{LockFile, RUN_LOCK};
 use crate::{
     clock::unix_time,
+    host_network::{boot, legacy},
     owner,
-    plumbing::{boot, legacy},
     upkeep::data_directory::DATA_LOCK,
 };
 
@@ -113,7 +113,7 @@ pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Unin
     for flag in boot::FLAGS {
         flag.clear(run_dir)?;
     }
-    crate::swarm::stored_key::set(run_dir, None);
+    crate::member::stored_key::set(run_dir, None);
     drop(locks);
     overlay_files::remove(&socket_path(run_dir))?;
     overlay_files::remove(&run_dir.join(RUN_LOCK))?;

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use overlay_model::{Attachment, Lease, NamespaceId, Place, TransitPools, Vni};
+use overlay_model::{Attachment, Lease, NamespaceId, OverlayAddress, TransitPools, Vni};
 
 /// Endpoints by ID, with indexes that map everything else to the ID. The indexes are always consistent. A reserved
 /// address maps to an empty ID until its endpoint is created.
@@ -16,7 +16,7 @@ pub(crate) struct Directory {
     endpoints: BTreeMap<String, Arc<Attachment>>,
     names: BTreeMap<(String, String), String>,
     interfaces: BTreeMap<u32, String>,
-    places: BTreeMap<Place, String>,
+    places: BTreeMap<OverlayAddress, String>,
     namespaces: BTreeMap<(NamespaceId, Vni), String>,
     paths: BTreeSet<(PathBuf, String)>,
     transits: BTreeMap<u32, String>,
@@ -37,7 +37,8 @@ impl Directory {
         self.interfaces.insert(attachment.host_ifindex, id.clone());
         for address in attachment.addresses() {
             let vni = attachment.vni;
-            self.places.insert(Place { vni, address }, id.clone());
+            self.places
+                .insert(OverlayAddress { vni, address }, id.clone());
         }
         self.namespaces
             .insert((attachment.namespace, attachment.vni), id.clone());
@@ -55,7 +56,7 @@ impl Directory {
         self.interfaces.remove(&attachment.host_ifindex);
         for address in attachment.addresses() {
             let vni = attachment.vni;
-            self.places.remove(&Place { vni, address });
+            self.places.remove(&OverlayAddress { vni, address });
         }
         self.namespaces
             .remove(&(attachment.namespace, attachment.vni));
@@ -68,16 +69,16 @@ impl Directory {
     }
 
     /// Reserves an address for an endpoint that will be created later.
-    pub(crate) fn reserve(&mut self, place: Place) {
+    pub(crate) fn reserve(&mut self, place: OverlayAddress) {
         self.places.entry(place).or_default();
     }
 
-    pub(crate) fn is_reserved(&self, place: Place) -> bool {
+    pub(crate) fn is_reserved(&self, place: OverlayAddress) -> bool {
         self.places.get(&place).is_some_and(String::is_empty)
     }
 
     /// Frees an address that no endpoint has.
-    pub(crate) fn release(&mut self, place: Place) {
+    pub(crate) fn release(&mut self, place: OverlayAddress) {
         if self.is_reserved(place) {
             self.places.remove(&place);
         }
@@ -132,7 +133,7 @@ impl Directory {
     }
 
     /// The one with this address.
-    pub(crate) fn at(&self, place: Place) -> Option<&Arc<Attachment>> {
+    pub(crate) fn at(&self, place: OverlayAddress) -> Option<&Arc<Attachment>> {
         self.endpoints.get(self.places.get(&place)?)
     }
 
@@ -177,10 +178,10 @@ impl Directory {
         first: IpAddr,
         last: IpAddr,
     ) -> impl Iterator<Item = IpAddr> + '_ {
-        let range = Place {
+        let range = OverlayAddress {
             vni,
             address: first,
-        }..=Place { vni, address: last };
+        }..=OverlayAddress { vni, address: last };
         self.places.range(range).map(|(place, _)| place.address)
     }
 
@@ -248,7 +249,7 @@ mod tests {
     fn an_endpoint_is_found_by_every_index() {
         let directory = directory();
         let second = attachment(2);
-        let place = Place {
+        let place = OverlayAddress {
             vni: second.vni,
             address: second.addresses().next().unwrap(),
         };
@@ -284,7 +285,7 @@ mod tests {
         let mut directory = Directory::default();
         let one = attachment(1);
         let (vni, address) = (one.vni, one.addresses().next().unwrap());
-        let place = Place { vni, address };
+        let place = OverlayAddress { vni, address };
         let is_taken =
             |directory: &Directory| directory.taken(vni, address, address).next().is_some();
 

@@ -38,7 +38,7 @@ pub(crate) use self::{
     task_states::TaskStates,
 };
 use self::{drain_counts::DrainCounts, recent_drops::RecentDrops};
-use crate::{plumbing::KernelTraffic, problems::Problems};
+use crate::{host_network::KernelTraffic, problems::Problems};
 
 /// How long this node stops asking for spare addresses after the managers had none.
 const SCARCE: Duration = Duration::from_secs(15);

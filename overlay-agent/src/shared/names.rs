@@ -8,7 +8,7 @@ use std::{
 };
 
 use overlay_dns::{Counters, Endpoint, ListenerErrors, Origin, Servers, Zone};
-use overlay_model::{Claim, ClusterView, DnsCounts, NodeId, Place, ServiceId, Vni};
+use overlay_model::{Claim, ClusterView, DnsCounts, NodeId, OverlayAddress, ServiceId, Vni};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -107,7 +107,7 @@ impl Names {
     }
 
     /// Applies claims of other nodes.
-    pub(crate) fn claims(&self, claims: &[(Place, Option<(NodeId, Claim)>)]) {
+    pub(crate) fn claims(&self, claims: &[(OverlayAddress, Option<(NodeId, Claim)>)]) {
         self.change(|zone| {
             for (place, winner) in claims {
                 let endpoint = winner.as_ref().map(|(_, claim)| Endpoint::from(claim));
@@ -118,7 +118,7 @@ impl Names {
 
     /// Applies a claim for one of this node's endpoints.
     pub(crate) fn claim(&self, claim: &Claim) {
-        let place = Place {
+        let place = OverlayAddress {
             vni: claim.vni,
             address: claim.address,
         };
@@ -127,10 +127,10 @@ impl Names {
 
     /// Removes the names of a freed local address.
     pub(crate) fn withdraw(&self, vni: Vni, address: IpAddr) {
-        self.set_local(Place { vni, address }, None);
+        self.set_local(OverlayAddress { vni, address }, None);
     }
 
-    pub(crate) fn set_local(&self, place: Place, endpoint: Option<Endpoint>) {
+    pub(crate) fn set_local(&self, place: OverlayAddress, endpoint: Option<Endpoint>) {
         self.change(|zone| zone.set_endpoint(place, Origin::Local, endpoint));
     }
 
@@ -145,7 +145,7 @@ impl Names {
     }
 
     /// The name of the service `task`, else of the one behind an address.
-    pub(crate) fn service(&self, place: Place, task: Option<ServiceId>) -> Option<String> {
+    pub(crate) fn service(&self, place: OverlayAddress, task: Option<ServiceId>) -> Option<String> {
         let zone = self.zone.borrow();
         let name = match task {
             Some(id) => zone.service(id),

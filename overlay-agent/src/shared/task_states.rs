@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use overlay_model::{Attachment, Claim, Place, TaskClaim, TaskState};
+use overlay_model::{Attachment, Claim, OverlayAddress, TaskClaim, TaskState};
 use parking_lot::RwLock;
 
 /// The announced states, by address.
 #[derive(Debug, Default)]
 pub(crate) struct TaskStates {
-    announced: RwLock<BTreeMap<Place, TaskState>>,
+    announced: RwLock<BTreeMap<OverlayAddress, TaskState>>,
     /// Why the last health check has failed, by endpoint.
     failures: RwLock<BTreeMap<String, String>>,
 }
@@ -17,7 +17,7 @@ pub(crate) struct TaskStates {
 impl TaskStates {
     /// Records an announced claim.
     pub(crate) fn claim(&self, claim: &Claim) {
-        let place = Place {
+        let place = OverlayAddress {
             vni: claim.vni,
             address: claim.address,
         };
@@ -25,7 +25,7 @@ impl TaskStates {
     }
 
     /// Records that an address was freed.
-    pub(crate) fn withdraw(&self, place: Place) {
+    pub(crate) fn withdraw(&self, place: OverlayAddress) {
         self.set(place, None);
     }
 
@@ -43,7 +43,7 @@ impl TaskStates {
         self.failures.read().clone()
     }
 
-    fn set(&self, place: Place, state: Option<TaskState>) {
+    fn set(&self, place: OverlayAddress, state: Option<TaskState>) {
         let mut announced = self.announced.write();
         match state {
             Some(state) => announced.insert(place, state),
@@ -53,7 +53,7 @@ impl TaskStates {
 
     /// An endpoint's state in its service, by one of its addresses; `None` if it is not a task. A task that has not
     /// been announced yet is starting. A task that has lost its address is unhealthy, as it receives no traffic.
-    pub(crate) fn of(&self, endpoint: &Attachment, place: Place) -> Option<TaskClaim> {
+    pub(crate) fn of(&self, endpoint: &Attachment, place: OverlayAddress) -> Option<TaskClaim> {
         let service = endpoint.service?;
         let announced = self.announced.read();
         let state = if endpoint.conflict.is_some() {
@@ -82,7 +82,7 @@ mod tests {
             service: Some(service),
             ..attachment(1)
         };
-        let place = Place {
+        let place = OverlayAddress {
             vni: blue(),
             address: task.addresses().next().unwrap(),
         };

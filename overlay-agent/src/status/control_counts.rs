@@ -4,7 +4,7 @@ use overlay_api::types::{ControlCount, GossipStatus};
 use overlay_cluster::server::Counter;
 use overlay_gossip::{self, GossipCounters, OpenErrorCounts};
 
-use crate::swarm::Access;
+use crate::member::Access;
 
 /// Everything since the agent took part in the swarm, in the order of the ports' tables.
 pub(super) fn counts(access: &Access) -> Vec<ControlCount> {

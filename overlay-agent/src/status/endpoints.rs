@@ -8,8 +8,8 @@ use overlay_model::{Attachment, Claim, ClusterView, MacAddress, NodeId, Publishe
 use super::{local, nodes::hostname};
 use crate::{
     agent::Agent,
+    member::{Access, all_claims, known_claims, unannounced_aliases},
     shared::Shared,
-    swarm::{Access, all_claims, known_claims, unannounced_aliases},
 };
 
 /// An endpoint that has just been attached, with warnings about its names.

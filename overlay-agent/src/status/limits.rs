@@ -14,7 +14,7 @@ use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::{
     agent::Agent,
-    plumbing::docker_bridges::{self, MAX_PORTS},
+    host_network::docker_bridges::{self, MAX_PORTS},
     shared::Shared,
 };
 

@@ -19,16 +19,16 @@ use overlay_datapath::{
     control::{Table, planner::direct_routing::Obstacle},
 };
 use overlay_model::{
-    Attachment, ClusterNetwork, DnsCounts, Exact, NamespaceId, Network, Node, Place, Protocol,
-    TransitPools,
+    Attachment, ClusterNetwork, DnsCounts, Exact, NamespaceId, Network, Node, OverlayAddress,
+    Protocol, TransitPools,
 };
 
 use crate::{
     agent::Agent,
-    plumbing::endpoint_states,
+    host_network::endpoint_states,
+    member::how_to_join,
     problems::{Listed, Problems},
     shared::Shared,
-    swarm::how_to_join,
     upkeep::{data_directory, dns},
 };
 
@@ -102,7 +102,7 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
             entries: match table {
                 // The tables of endpoints change without being counted anew.
                 Some(Table::Endpoint) => shared.directory().addresses() as u64,
-                Some(Table::Interface | Table::Station) => shared.directory().len() as u64,
+                Some(Table::Interface | Table::LocalMac) => shared.directory().len() as u64,
                 Some(table) => entries(table),
                 None if map.name == "FLOW_QUEUE" => {
                     shared.flows.last().transient.min(map.capacity.into())
@@ -357,7 +357,7 @@ fn summary_of(shared: &Shared, known: &ClusterNetwork) -> NetworkInfo {
 fn peer(
     node: &Node,
     network: &Network,
-    exact: Option<&BTreeMap<Place, Exact>>,
+    exact: Option<&BTreeMap<OverlayAddress, Exact>>,
 ) -> Option<NetworkPeer> {
     let blocks = node.blocks.get(&network.vni).cloned().unwrap_or_default();
     let singles = exact.into_iter().flatten();

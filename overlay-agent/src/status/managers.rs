@@ -9,7 +9,7 @@ use overlay_model::{NodeId, chain};
 use tokio::time::timeout;
 
 use super::nodes;
-use crate::swarm::Access;
+use crate::member::Access;
 
 /// Enough for a new connection with a round-trip time of 300 ms.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -11,8 +11,8 @@ use overlay_model::{Claim, ClusterNetwork, MacAddress, Member, NodeId, Role, Ser
 use super::{local, nodes::hostname, services::by_service};
 use crate::{
     agent::find_network,
+    member::{Access, claims_in},
     shared::Shared,
-    swarm::{Access, claims_in},
 };
 
 /// The networks that this node knows: all of them on a manager, those that exist here on a worker.

@@ -4,7 +4,7 @@ use overlay_api::types::{ManagerStatus, NodeInfo, NodeState, Reachability};
 use overlay_cluster::{manager::Manager, server::Managers as _};
 use overlay_model::{Member, NodeId, Role};
 
-use crate::swarm::Access;
+use crate::member::Access;
 
 /// Every node, sorted by host name. Of several with one name those come first that have not left. A manager
 /// counts as reachable if its agent runs: [`observed_nodes`](super::managers::observed_nodes) knows better.

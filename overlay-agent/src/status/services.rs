@@ -16,7 +16,7 @@ use overlay_model::{
 use super::nodes::state;
 use crate::{
     agent::Agent,
-    swarm::{Access, all_claims, task_failures},
+    member::{Access, all_claims, task_failures},
 };
 
 /// Every service, sorted by name.

@@ -11,7 +11,7 @@ use super::{
     managers::observed_nodes,
     nodes::{leader, members, nodes, state},
 };
-use crate::{clock::unix_time, swarm::Access};
+use crate::{clock::unix_time, member::Access};
 
 /// `short_services`: how many have too few tasks, if that was found out.
 pub(super) async fn status(

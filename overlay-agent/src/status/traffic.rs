@@ -12,10 +12,10 @@ use overlay_datapath::{
     control::usual_number,
 };
 use overlay_model::{
-    Attachment, Claim, ClusterNetwork, ClusterService, NodeId, Place, ServiceId, Vni,
+    Attachment, Claim, ClusterNetwork, ClusterService, NodeId, OverlayAddress, ServiceId, Vni,
 };
 
-use crate::{agent::Agent, plumbing::DNS_ADDRESSES, shared::Shared};
+use crate::{agent::Agent, host_network::DNS_ADDRESSES, shared::Shared};
 
 pub(crate) async fn traffic(agent: &Agent) -> Result<Traffic, ApiError> {
     let swarm = match agent.access() {
@@ -237,12 +237,12 @@ impl Names<'_> {
     fn own_task(
         &self,
         (endpoint, metered): &Counted,
-        opened: &BTreeMap<Place, u64>,
+        opened: &BTreeMap<OverlayAddress, u64>,
     ) -> TaskTraffic {
         let vni = endpoint.vni;
         let opened = endpoint
             .addresses()
-            .filter_map(|address| opened.get(&Place { vni, address }));
+            .filter_map(|address| opened.get(&OverlayAddress { vni, address }));
         TaskTraffic {
             name: Some(endpoint.name.clone()),
             network: endpoint.network.clone(),

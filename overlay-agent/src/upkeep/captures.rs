@@ -11,7 +11,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{owner::Command, plumbing::socket_lists};
+use crate::{host_network::socket_lists, owner::Command};
 
 /// The kernel does not report new sockets.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use overlay_kernel::netlink::{Change, LinkState};
 
-use crate::plumbing::docker_ranges::BRIDGES;
+use crate::host_network::docker_ranges::BRIDGES;
 
 #[derive(Debug)]
 pub(super) struct ContainerLinks(pub(super) BTreeSet<u32>);

@@ -23,7 +23,7 @@ use tokio::{task, time::sleep};
 use tracing::{debug, info};
 
 use crate::{
-    plumbing::{frames::FrameSocket, routes_into},
+    host_network::{frames::FrameSocket, routes_into},
     shared::{PeerPaths, Shared},
     supervisor::TaskError,
 };

@@ -7,7 +7,7 @@ use std::{io, sync::Arc};
 use nix::net::if_::if_indextoname;
 use overlay_api::types::Event;
 use overlay_datapath::bpf::{DropEvent, DropEvents};
-use overlay_model::{Place, Vni};
+use overlay_model::{OverlayAddress, Vni};
 use tokio::sync::broadcast;
 use tracing::debug;
 
@@ -64,7 +64,7 @@ fn services(drop: &DropEvent, shared: &Shared) -> Vec<String> {
     let vni = drop.vni.and_then(|vni| Vni::try_from(vni).ok());
     let ends = [drop.source, drop.destination].into_iter().flatten();
     let services = ends.filter_map(|address| {
-        let place = Place { vni: vni?, address };
+        let place = OverlayAddress { vni: vni?, address };
         // This also finds a task that is not accepting connections.
         let task = shared.directory().at(place).and_then(|found| found.service);
         shared.names.service(place, task)

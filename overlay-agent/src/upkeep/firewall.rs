@@ -11,13 +11,13 @@ use tokio::{sync::mpsc, task, time::sleep};
 use tracing::debug;
 
 use crate::{
-    owner,
-    owner::{Command, Owner},
-    plumbing::{
+    host_network::{
         RULES_TABLE,
         boot::{AWAITS_DOCKER, DOCKER_PROXY},
         firewall,
     },
+    owner,
+    owner::{Command, Owner},
     shared::Shared,
 };
 

@@ -16,8 +16,8 @@ use tokio::{
 use tracing::debug;
 
 use crate::{
+    host_network::groups,
     owner::{self, Amendment, Command, Owner},
-    plumbing::groups,
     problems::{Kind, Problem},
     shared::Shared,
 };

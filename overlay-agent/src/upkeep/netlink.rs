@@ -19,8 +19,8 @@ use tracing::{debug, warn};
 
 use super::container_links::ContainerLinks;
 use crate::{
+    host_network::{bridge_port_indices, is_our_name},
     owner::{Command, Suspects},
-    plumbing::{bridge_port_indices, is_our_name},
     shared::Shared,
 };
 

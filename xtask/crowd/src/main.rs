@@ -19,7 +19,7 @@ use overlay_datapath::{
     bpf::remove_pins,
     control::{Balancer, Change, Datapath as _, Row, Tables, changes},
 };
-use overlay_model::{Balanced, PeerId, Place, ServiceChange, ServiceId, Task, Vni};
+use overlay_model::{Balanced, OverlayAddress, PeerId, ServiceChange, ServiceId, Task, Vni};
 use serde_json::json;
 
 /// Number of nodes with tasks.
@@ -122,7 +122,7 @@ fn id(number: u32) -> ServiceId {
 /// A service with one address and tasks on all nodes.
 fn service_spec(number: u32, tasks: u32) -> Result<Balanced> {
     let vni = Vni::try_from(4096).context("invalid VNI")?;
-    let place = |address| Place { vni, address };
+    let place = |address| OverlayAddress { vni, address };
     let task = |task: u32| {
         let lives_at = Task {
             node: Some(address(0xc000_0200, task % NODES)),

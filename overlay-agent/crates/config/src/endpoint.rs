@@ -32,7 +32,7 @@ struct Found {
 
 #[derive(Clone, Copy)]
 struct Endpoint {
-    address: model::Place,
+    address: model::OverlayAddress,
     /// Its Ethernet address, if that is not derived from the IP address.
     mac: Option<MacAddress>,
 }
@@ -46,7 +46,7 @@ enum At {
 }
 
 /// Maximum number of errors reported for one file.
-const MOST_ERRORS: usize = 100;
+const MAX_ERRORS: usize = 100;
 
 /// Checks all endpoints. `addresses` are those of the nodes, in the order of the file.
 pub(super) fn check_all(
@@ -55,7 +55,7 @@ pub(super) fn check_all(
     files: &[EndpointFile],
     networks: &BTreeMap<&str, &Network>,
     errors: &mut ValueErrors,
-) -> BTreeMap<model::Place, Exact> {
+) -> BTreeMap<model::OverlayAddress, Exact> {
     let mut all = Vec::new();
     for (node, typed) in nodes.iter().enumerate() {
         for (index, entry) in typed.endpoints.iter().enumerate() {
@@ -94,7 +94,7 @@ fn read_lines(
     all: &mut Vec<Found>,
     errors: &mut ValueErrors,
 ) {
-    let most = errors.len() + MOST_ERRORS;
+    let most = errors.len() + MAX_ERRORS;
     for (index, text) in file.text.lines().enumerate() {
         let content = text.split('#').next().unwrap_or_default();
         let mut fields = content.split_whitespace();
@@ -142,7 +142,7 @@ fn endpoint(
     }
     let mac = mac.map(parse_mac).transpose()?;
     let vni = network.vni;
-    let address = model::Place { vni, address };
+    let address = model::OverlayAddress { vni, address };
     Ok(Endpoint { address, mac })
 }
 
@@ -165,11 +165,11 @@ fn reject_duplicates(
     networks: &BTreeMap<&str, &Network>,
     errors: &mut ValueErrors,
 ) {
-    let most = errors.len() + MOST_ERRORS;
+    let most = errors.len() + MAX_ERRORS;
     all.sort_unstable_by_key(|found| (found.endpoint.address, found.node, found.at));
     for two in all.windows(2) {
         let [first, second] = [&two[0], &two[1]];
-        let model::Place { vni, address } = second.endpoint.address;
+        let model::OverlayAddress { vni, address } = second.endpoint.address;
         if first.endpoint.address != second.endpoint.address {
             continue;
         }

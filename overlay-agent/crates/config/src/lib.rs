@@ -41,7 +41,9 @@ pub use encryption::{EncryptionSettings, Keys};
 pub use error::SettingsError;
 pub use name::check_name;
 pub use outside::OutsideSettings;
-use overlay_model::{Attach, Desired, Encap, Exact, FlowTimeouts, Interfaces, Limits, Place, Xdp};
+use overlay_model::{
+    Attach, Desired, Encap, Exact, FlowTimeouts, Interfaces, Limits, OverlayAddress, Xdp,
+};
 pub use problem::Problem;
 pub use swarm::SwarmSettings;
 
@@ -121,5 +123,5 @@ pub struct StaticCluster {
     pub desired: Desired,
     /// Single addresses of endpoints, outside their node's blocks or with another Ethernet address. Copies of the
     /// settings share them: a million take 50 MB.
-    pub exact: Arc<BTreeMap<Place, Exact>>,
+    pub exact: Arc<BTreeMap<OverlayAddress, Exact>>,
 }

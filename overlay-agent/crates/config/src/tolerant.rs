@@ -16,7 +16,7 @@ use super::{
 pub(super) const MOST: usize = 100;
 
 /// Bytes after which a file is not read once more to find further errors.
-const MOST_READ: usize = 4 << 20;
+const MAX_READ: usize = 4 << 20;
 
 /// An unknown key, or a value of the wrong type.
 #[derive(Debug, Eq, PartialEq)]
@@ -39,7 +39,7 @@ pub(super) struct Readable {
 /// Reads a file. If it is not YAML, there is only this error.
 pub(super) fn read(text: &str) -> Readable {
     let mut readable = Readable::default();
-    while readable.faults.len() < MOST && readable.faults.len() * text.len() < MOST_READ {
+    while readable.faults.len() < MOST && readable.faults.len() * text.len() < MAX_READ {
         let notes = Notes {
             left_out: &readable.left_out,
             failed: RefCell::default(),

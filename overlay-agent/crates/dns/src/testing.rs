@@ -13,7 +13,8 @@ use std::{
 
 use overlay_model::{
     Claim, ClusterNetwork, ClusterService, ClusterView, EndpointMode, NamespaceId, Network,
-    NetworkId, Place, Protocol, PublishMode, PublishedPort, ServiceId, TaskClaim, TaskState, Vni,
+    NetworkId, OverlayAddress, Protocol, PublishMode, PublishedPort, ServiceId, TaskClaim,
+    TaskState, Vni,
 };
 use tokio::{net::TcpSocket, sync::watch};
 
@@ -82,7 +83,7 @@ pub(super) fn task(claim: Claim, service: u128, state: TaskState) -> Claim {
 }
 
 pub(super) fn put(zone: &mut Zone, claim: &Claim) {
-    let place = Place {
+    let place = OverlayAddress {
         vni: claim.vni,
         address: claim.address,
     };

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{PeerId, Place, RingSpan};
+use super::{OverlayAddress, PeerId, RingSpan};
 
 /// Number of ring slots that are written at once.
 pub const SLOTS: usize = 32;
@@ -18,7 +18,7 @@ pub struct BackendId(pub u32);
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct BackendEntry {
     /// The task's network and address.
-    pub place: Place,
+    pub place: OverlayAddress,
     /// The task's node; `None`: this one.
     pub peer: Option<PeerId>,
     pub service: u32,

@@ -5,7 +5,7 @@ use std::{
     net::IpAddr,
 };
 
-use super::{Place, PublishedPort, ServiceId, Vni};
+use super::{OverlayAddress, PublishedPort, ServiceId, Vni};
 
 /// A service as this node load-balances it. It depends on the managers' settings, the live tasks and the networks of
 /// this node.
@@ -13,7 +13,7 @@ use super::{Place, PublishedPort, ServiceId, Vni};
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Balanced {
     /// Its virtual addresses in the networks of this node.
-    pub vips: BTreeSet<Place>,
+    pub vips: BTreeSet<OverlayAddress>,
     /// The ports that this node publishes for it.
     pub ports: BTreeSet<PublishedPort>,
     /// Those of them that only keep their open connections: the host gives new clients to Docker's routing mesh.
@@ -31,7 +31,7 @@ pub struct Balanced {
     /// Whether the client's address alone chooses the task.
     pub is_by_client: bool,
     /// Its tasks, one for each address.
-    pub tasks: BTreeMap<Place, Task>,
+    pub tasks: BTreeMap<OverlayAddress, Task>,
 }
 
 /// One address of a task.

@@ -74,8 +74,8 @@ pub use service::{
 };
 pub use tables::{
     BridgePortEntry, EndpointEntry, IdentityEntry, InterfaceEntry, NAMESPACE_NETWORKS,
-    NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PolicyEntry,
-    PortsKey, RouteEntry, RuleKey, Target,
+    NamespaceEntry, NetworkEntry, NodeEntry, OverlayAddress, PeerDevice, PeerEntry, PeerId,
+    PolicyEntry, PortsKey, RouteEntry, RuleKey, Target,
 };
 pub use transit::{
     TransitPools, free_transit_pool, last_transit_position, transit_address, transit_conflict,

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::{MacAddress, Place, Vni};
+use super::{MacAddress, OverlayAddress, Vni};
 
 /// The group of all endpoints.
 pub const BROADCAST: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
@@ -30,7 +30,7 @@ pub const MAX_GROUPS: usize = 256;
 
 /// An Ethernet address inside one network.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
-pub struct Station {
+pub struct LocalMac {
     pub vni: Vni,
     pub mac: MacAddress,
 }
@@ -49,7 +49,7 @@ pub enum List {
 /// One position in a list of a group.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
 pub struct ListenerKey {
-    pub group: Place,
+    pub group: OverlayAddress,
     pub list: List,
     pub position: u32,
 }

@@ -21,7 +21,7 @@ impl PeerId {
 
 /// One address inside one network.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
-pub struct Place {
+pub struct OverlayAddress {
     pub vni: Vni,
     pub address: IpAddr,
 }

@@ -9,7 +9,7 @@ use overlay_model::{Member, NodeId};
 use tokio::time::{Instant, timeout};
 
 use super::attached::refused;
-use crate::{agent::Agent, swarm::Access};
+use crate::{agent::Agent, member::Access};
 
 /// How long a command waits for the copy of its change in Docker's store.
 const COPY_TIMEOUT: Duration = Duration::from_secs(5);

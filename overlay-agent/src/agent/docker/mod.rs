@@ -1,8 +1,8 @@
 //! What the agent keeps about Docker's networks and containers. Both the API and Docker's driver use it.
 
 pub(crate) mod attached;
-mod excused;
 mod follow;
+mod grace_period;
 pub(crate) mod records;
 
 pub(crate) use records::Records;

@@ -23,7 +23,7 @@ use tokio::{
 };
 use tracing::warn;
 
-use super::{attached::AttachedRecord, excused::Excused};
+use super::{attached::AttachedRecord, grace_period::Excused};
 
 /// The newest format of these files, and the one that is written.
 const FORMAT: u64 = 1;

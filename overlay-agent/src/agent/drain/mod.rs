@@ -15,7 +15,7 @@ use tokio::{
 };
 use tracing::{debug, info};
 
-use crate::{shared::drain_counts::DrainingConnections, swarm::Plane};
+use crate::{member::Plane, shared::drain_counts::DrainingConnections};
 
 /// Time until the other nodes know, lost packets included, and until what they sent before has arrived.
 const PROPAGATION_TIME: Duration = Duration::from_millis(500);

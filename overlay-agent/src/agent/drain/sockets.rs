@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::{
-    plumbing::socket_lists::{read, sockets},
+    host_network::socket_lists::{read, sockets},
     shared::drain_counts::Connection,
 };
 

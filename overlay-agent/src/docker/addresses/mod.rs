@@ -12,7 +12,7 @@ use overlay_docker::{
     NETWORK_OPTION,
     message::{ReleaseAddress, RequestAddress, RequestPool},
 };
-use overlay_model::{ClusterNetwork, Place};
+use overlay_model::{ClusterNetwork, OverlayAddress};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -20,8 +20,8 @@ pub(super) use self::{pools::Offers, restarts::Restarts};
 use super::driver::{DockerDriver, Scope};
 use crate::{
     agent::docker::records::NetworkRecord,
+    member::{AttachPermit, host_routes},
     owner::{self, addresses::AddressRequest},
-    swarm::{AttachPermit, host_routes},
 };
 
 /// How many addresses of `--ip` a network's record remembers.
@@ -191,7 +191,7 @@ impl DockerDriver {
         };
         self.forget_permit(&network.network.name, address);
         let vni = network.network.vni;
-        let unused = Place { vni, address };
+        let unused = OverlayAddress { vni, address };
         let release = owner::call(&plane.commands, move |owner| owner.release_address(unused));
         if release.await.is_err() {
             debug!("address not released: the agent is stopping");

@@ -18,7 +18,7 @@ use tokio::task::spawn_blocking;
 use super::networks::Networks;
 use crate::{
     docker::driver::DockerDriver,
-    plumbing::foreign,
+    host_network::foreign,
     problems::{Kind, Problem},
 };
 

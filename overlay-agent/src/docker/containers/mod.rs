@@ -40,9 +40,9 @@ use super::{
 use crate::{
     agent::{docker::attached::attach_again, drain},
     clock::unix_time,
+    member::Plane,
     owner::Amendment,
     problems::{Kind, Problem},
-    swarm::Plane,
 };
 
 /// Time between two comparisons of all containers.

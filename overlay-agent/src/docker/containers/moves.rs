@@ -19,8 +19,8 @@ use tokio::{
 use super::interfaces;
 use crate::{
     docker::driver::DockerDriver,
+    host_network::is_our_name,
     owner::Amendment,
-    plumbing::is_our_name,
     problems::{Kind, Problem},
 };
 

@@ -15,7 +15,7 @@ use crate::docker::{
 const DEFAULT_BRIDGE: &str = "bridge";
 
 /// How many networks are remembered, including removed ones.
-const MOST_INSPECTED: usize = 4096;
+const MAX_INSPECTED: usize = 4096;
 
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(in crate::docker) struct Networks {
@@ -129,7 +129,7 @@ async fn inspect(
     // Docker's swarm allocates the subnets later.
     if let Some(found) = found.as_ref().filter(|it| !it.subnets.is_empty()) {
         let mut known = driver.inspected_networks.lock();
-        if known.len() >= MOST_INSPECTED {
+        if known.len() >= MAX_INSPECTED {
             known.clear();
         }
         known.insert(id.clone(), found.clone());

@@ -31,7 +31,7 @@ use overlay_api::{
 };
 use overlay_cluster::manager::ManagerRequest;
 use overlay_docker::{engine::Engine, message::CreateNetwork};
-use overlay_model::{ClusterNetwork, ClusterView, NodeId, Place};
+use overlay_model::{ClusterNetwork, ClusterView, NodeId, OverlayAddress};
 use tokio::{
     sync::{Notify, mpsc},
     time::{Instant, sleep_until, timeout},
@@ -48,9 +48,9 @@ use self::{
 use super::{driver::DockerDriver, waiting::ClusterChanges};
 use crate::{
     agent::Agent,
+    member::{Access, AttachPermit, claims_in},
     owner::{self, addresses::AddressRequest},
     status::nodes,
-    swarm::{Access, AttachPermit, claims_in},
 };
 
 /// How long a call waits for the data plane, and for a network. `docker swarm leave` and `init --force-new-cluster` fail if
@@ -124,7 +124,7 @@ pub(super) async fn attach(agent: &Agent, request: AttachRequest) -> Result<(), 
     for (permit, address) in reserved.iter().filter(|_| attached.is_err()) {
         let (vni, address) = (permit.vni(), *address);
         owner::call(&plane.commands, move |owner| {
-            owner.release_address(Place { vni, address });
+            owner.release_address(OverlayAddress { vni, address });
         })
         .await?;
     }

@@ -17,7 +17,7 @@ use overlay_model::{Claim, ClusterView, NodeId, SHORT_ID, TaskState, Vni, chain,
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 
-use crate::{agent::Agent, docker::waiting::changed, shared::Shared, swarm::known_claims};
+use crate::{agent::Agent, docker::waiting::changed, member::known_claims, shared::Shared};
 
 /// The time from a change to the comparison, in which Docker's gossip catches up with ours.
 const DELAY: Duration = Duration::from_secs(1);

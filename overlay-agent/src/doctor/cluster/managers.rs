@@ -80,7 +80,9 @@ fn quorum(report: &Report, managing: &ManagerReport) -> Check {
     if total == 2 {
         return warn(
             NAME,
-            format!("2 managers, leader is {leader}; if either fails, the cluster cannot be changed"),
+            format!(
+                "2 managers, leader is {leader}; if either fails, the cluster cannot be changed"
+            ),
             format!("add a third manager to tolerate one failure: {more}"),
         );
     }

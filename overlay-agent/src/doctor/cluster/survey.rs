@@ -17,11 +17,11 @@ use super::{AgentReport, KnownNode, KnownService, ManagerReport, PortState, Repo
 use crate::{
     agent::Agent,
     doctor::{self, docker_swarm::ready_nodes},
-    status::{self, managers::observed_nodes},
-    swarm::{
+    member::{
         Access, Lifecycle,
         greeting::{client, credentials},
     },
+    status::{self, managers::observed_nodes},
 };
 
 /// The checks of a node that could not rejoin its swarm.

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     doctor::{some_of, warn},
-    plumbing::firewall::nft_command,
+    host_network::firewall::nft_command,
 };
 
 #[derive(Default)]

@@ -7,7 +7,7 @@ use super::{
     packet::{Packet, Seen},
     rule::{self, Action, Effect, Reach},
 };
-use crate::plumbing::firewall::listing::{Chain, Ruleset, without_counters, words};
+use crate::host_network::firewall::listing::{Chain, Ruleset, without_counters, words};
 
 /// Maximum depth of jumps, as in the kernel.
 pub(super) const MAX_DEPTH: u32 = 16;

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     doctor::{fail, finding, some_of, warn},
-    plumbing::{
+    host_network::{
         GATEWAY_NAME,
         boot::has_data_plane,
         docker_gateway,

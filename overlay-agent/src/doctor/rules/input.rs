@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     doctor::{fail, some_of, warn},
-    plumbing::{
+    host_network::{
         GATEWAY_NAME,
         docker_ranges::{BRIDGES, bridge},
         front, host_address,
@@ -151,7 +151,7 @@ mod tests {
     use overlay_api::types::CheckVerdict::{Fail, Warn};
 
     use super::*;
-    use crate::plumbing::firewall::listing::Ruleset;
+    use crate::host_network::firewall::listing::Ruleset;
 
     #[test]
     fn a_rule_for_loopback_addresses_at_other_devices_fails() {

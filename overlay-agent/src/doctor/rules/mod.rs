@@ -4,13 +4,13 @@ mod doubts;
 mod evaluate;
 mod forward;
 mod input;
-mod lapsed;
+mod missed;
+mod old_output;
 mod packet;
+mod prerouting;
 mod rule;
-mod skipped;
 #[cfg(test)]
 mod tests;
-mod unseen;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -27,7 +27,7 @@ use self::{
 pub(crate) use self::{evaluate::Verdict, forward::check_opened_chains};
 use super::{ok, some_of, subnets::subnets, warn};
 use crate::{
-    plumbing::{
+    host_network::{
         DNS_ADDRESSES, GATEWAY_NAME, RULES_TABLE,
         boot::has_data_plane,
         docker_gateway,
@@ -121,7 +121,7 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
     let pools = shared.transit_pools().filter(|_| has_ports);
     checks.extend(pools.and_then(|pools| input::loopback(&rules, pools, &mut doubts)));
     checks.extend(flowtable(&ruleset));
-    checks.extend(skipped::at_ports(shared, &ruleset));
+    checks.extend(prerouting::at_ports(shared, &ruleset));
     // Output rules for Docker's ranges are not meant for containers.
     if let Some(pools) = shared.transit_pools().filter(|pools| pools.need_alias()) {
         let commands = lapsed_rules(&ruleset, &pools.iter().collect::<Vec<_>>());
@@ -154,7 +154,7 @@ const LAPSED: &str = "the host forwards the packets of containers, so its output
 
 /// The commands that put such rules into force.
 fn lapsed_rules(ruleset: &Ruleset, pools: &[IpNet]) -> Vec<String> {
-    let with_sets = lapsed::needs_sets(ruleset)
+    let with_sets = old_output::needs_sets(ruleset)
         .then(nft_text_with_sets)
         .flatten();
     let mut native = with_sets.map_or_else(|| ruleset.clone(), |it| without_ours(&it));
@@ -167,10 +167,10 @@ fn lapsed_rules(ruleset: &Ruleset, pools: &[IpNet]) -> Vec<String> {
                     || chain.table != table
                     || chain.name != "OUTPUT"
             });
-            commands.extend(lapsed::commands(&rules, pools));
+            commands.extend(old_output::commands(&rules, pools));
         }
     }
-    commands.extend(lapsed::commands(&native, pools));
+    commands.extend(old_output::commands(&native, pools));
     commands
 }
 
@@ -236,7 +236,7 @@ fn unseen_bans(
     };
     let for_docker = firewall
         .bans()
-        .filter(|rule| unseen::names_docker(rule, sides));
+        .filter(|rule| missed::names_docker(rule, sides));
     let found = [
         (
             for_docker.cloned().collect(),
@@ -244,12 +244,12 @@ fn unseen_bans(
             format!("add the same rules with the interface {GATEWAY_NAME}"),
         ),
         (
-            unseen::in_namesakes(ruleset),
+            missed::in_namesakes(ruleset),
             format!("are in a chain that is only named {DOCKER_USER}"),
             "use the chain of iptables; for fail2ban, set `banaction = iptables-multiport` in the jail".to_owned(),
         ),
         (
-            unseen::behind_gateway(ruleset),
+            missed::behind_gateway(ruleset),
             "are at the end of FORWARD".to_owned(),
             format!("move them to {DOCKER_USER}, or to the top"),
         ),
@@ -272,7 +272,7 @@ fn missed(rules: &[String], which: &str, missing: &str) -> Option<String> {
 /// The host sees containers' packets with their transit addresses.
 fn unseen_sources(shared: &Shared, ruleset: &Ruleset) -> Option<Check> {
     let subnets: Vec<IpNet> = subnets(&shared.desired()).map(|(_, it)| it).collect();
-    let mut rules = unseen::by_source(ruleset, &subnets);
+    let mut rules = missed::by_source(ruleset, &subnets);
     let routing = Socket::open().and_then(|mut socket| socket.source_rules());
     for (priority, source) in routing.unwrap_or_default() {
         if subnets.iter().any(|subnet| subnet.contains(&source)) {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use overlay_datapath::bpf::FIREWALL_ALIAS;
 
-use crate::plumbing::{GATEWAY_NAME, firewall::listing::Chain};
+use crate::host_network::{GATEWAY_NAME, firewall::listing::Chain};
 
 /// The priority at which the kernel looks up a packet's connection.
 const CONNTRACK: i32 = -200;

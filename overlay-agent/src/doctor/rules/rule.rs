@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use super::packet::Seen;
-use crate::plumbing::firewall::net;
+use crate::host_network::firewall::net;
 
 /// Whether a condition matches.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]

@@ -4,7 +4,7 @@ use super::{
     evaluate::{Rules, Verdict},
     packet::{Packet, Path},
 };
-use crate::plumbing::firewall::listing::Ruleset;
+use crate::host_network::firewall::listing::Ruleset;
 
 const FIREWALLD: &str = include_str!("../../../../tests/netns/firewalls/firewalld.nft");
 /// As nft shows the rules that ufw has written with iptables.

@@ -11,7 +11,7 @@ use std::{
 };
 
 use overlay_cluster::state::policy;
-use overlay_model::{Place, chain};
+use overlay_model::{OverlayAddress, chain};
 use tracing::warn;
 
 use crate::clock::unix_time;
@@ -25,8 +25,8 @@ const LINES_PER_ADDRESS: usize = 4;
 /// The addresses, each with the Unix time in seconds at which it was freed.
 #[derive(Debug, Default)]
 pub(crate) struct Cooldown {
-    since: BTreeMap<Place, u64>,
-    by_age: BTreeSet<(u64, Place)>,
+    since: BTreeMap<OverlayAddress, u64>,
+    by_age: BTreeSet<(u64, OverlayAddress)>,
     log: Option<Log>,
 }
 
@@ -62,7 +62,7 @@ impl Cooldown {
     }
 
     /// Starts the cooldown of these addresses.
-    pub(crate) fn begin(&mut self, places: impl IntoIterator<Item = Place>) {
+    pub(crate) fn begin(&mut self, places: impl IntoIterator<Item = OverlayAddress>) {
         let now = now();
         let mut lines = String::new();
         let mut count = 0;
@@ -91,12 +91,12 @@ impl Cooldown {
     }
 
     /// When an address was freed, if it is still in cooldown at `now`.
-    pub(crate) fn since(&self, place: Place, now: u64) -> Option<u64> {
+    pub(crate) fn since(&self, place: OverlayAddress, now: u64) -> Option<u64> {
         let since = self.since.get(&place).copied();
         since.filter(|since| since.abs_diff(now) < policy::COOLDOWN)
     }
 
-    fn insert(&mut self, place: Place, since: u64) {
+    fn insert(&mut self, place: OverlayAddress, since: u64) {
         if let Some(before) = self.since.insert(place, since) {
             self.by_age.remove(&(before, place));
         }
@@ -145,16 +145,16 @@ pub(crate) fn now() -> u64 {
     unix_time().as_secs()
 }
 
-fn write(lines: &mut String, place: Place, since: u64) {
-    let Place { vni, address } = place;
+fn write(lines: &mut String, place: OverlayAddress, since: u64) {
+    let OverlayAddress { vni, address } = place;
     let line = format!("{} {address} {since}\n", u32::from(vni));
     lines.push_str(&line);
 }
 
-fn read(line: &[u8]) -> Option<(Place, u64)> {
+fn read(line: &[u8]) -> Option<(OverlayAddress, u64)> {
     let mut fields = str::from_utf8(line).ok()?.split(' ');
     let vni: u32 = fields.next()?.parse().ok()?;
-    let place = Place {
+    let place = OverlayAddress {
         vni: vni.try_into().ok()?,
         address: fields.next()?.parse().ok()?,
     };
@@ -170,8 +170,8 @@ mod tests {
     use super::*;
     use crate::testing::blue;
 
-    fn place(last: u8) -> Place {
-        Place {
+    fn place(last: u8) -> OverlayAddress {
+        OverlayAddress {
             vni: blue(),
             address: [10, 1, 0, last].into(),
         }

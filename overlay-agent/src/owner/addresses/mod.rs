@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 use overlay_api::ApiError;
-use overlay_model::{Desired, Network, Node, Place};
+use overlay_model::{Desired, Network, Node, OverlayAddress};
 
 pub(super) use self::cooldown::{Cooldown, now};
 use crate::shared::Directory;
@@ -22,7 +22,7 @@ pub(super) struct Addresses<'a> {
     /// The endpoints of this node.
     pub(super) directory: &'a Directory,
     /// Finds the node that has a single address, outside its blocks.
-    pub(super) listed_at: &'a dyn Fn(Place) -> Option<&'a Node>,
+    pub(super) listed_at: &'a dyn Fn(OverlayAddress) -> Option<&'a Node>,
     /// The source of its blocks.
     pub(super) origin: Origin,
     /// Recently freed addresses.
@@ -177,7 +177,7 @@ impl<'a> Addresses<'a> {
                     .into(),
             );
         }
-        let place = Place { vni: *vni, address };
+        let place = OverlayAddress { vni: *vni, address };
         if let Some(other) = self.directory.at(place) {
             return Err(ApiError::conflict(format!(
                 "{address} is in use by endpoint {} in network {name}",
@@ -307,9 +307,9 @@ impl<'a> Addresses<'a> {
         self.reserved(address, subnet).is_none() && !is_elsewhere
     }
 
-    fn place(&self, address: IpAddr) -> Place {
+    fn place(&self, address: IpAddr) -> OverlayAddress {
         let vni = self.network.vni;
-        Place { vni, address }
+        OverlayAddress { vni, address }
     }
 
     fn own_blocks(&self, is_ipv4: bool) -> impl Iterator<Item = IpNet> + 'a {

@@ -51,7 +51,7 @@ fn choose_with_cooldown(
     (directory, cooldown): (&Directory, &Cooldown),
     requested: &[&str],
 ) -> Result<Chosen, NoAddress> {
-    let listed_at = |place: Place| Some(&desired.nodes[*listed.get(&place.address)?]);
+    let listed_at = |place: OverlayAddress| Some(&desired.nodes[*listed.get(&place.address)?]);
     let addresses = Addresses {
         desired,
         network: &desired.networks[0].network,
@@ -233,7 +233,7 @@ fn an_address_that_an_endpoint_had_is_given_again_when_all_others_had_one_later(
             choose_with_cooldown(Origin::File, &BTreeMap::new(), &desired, at, &[]).unwrap();
         let address = chosen.ipv4.unwrap().0;
         given.push(address.octets()[3]);
-        cooldown.begin([Place {
+        cooldown.begin([OverlayAddress {
             vni: blue(),
             address: address.into(),
         }]);
@@ -251,7 +251,7 @@ fn an_address_that_an_endpoint_had_is_given_again_when_all_others_had_one_later(
 fn more_is_leased_during_cooldown_as_long_as_others_have_enough() {
     let directory = Directory::default();
     let mut cooldown = Cooldown::default();
-    cooldown.begin((0..8).map(|last| Place {
+    cooldown.begin((0..8).map(|last| OverlayAddress {
         vni: blue(),
         address: [10, 1, 0, last].into(),
     }));

@@ -16,7 +16,7 @@ use overlay_model::NamespaceId;
 use tokio::net::TcpSocket;
 
 use super::clients::Containers;
-use crate::plumbing::{
+use crate::host_network::{
     DNS_ADDRESSES, DNS_PORT,
     socket_lists::{read, sockets},
 };

@@ -8,7 +8,7 @@ use overlay_model::{NamespaceId, chain};
 use tracing::{debug, warn};
 
 use crate::{
-    plumbing::{docker_bridges, socket_lists, store},
+    host_network::{docker_bridges, socket_lists, store},
     shared::Shared,
 };
 

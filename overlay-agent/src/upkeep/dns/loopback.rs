@@ -33,8 +33,8 @@ use super::{
     stored::Listener,
 };
 use crate::{
+    host_network::DNS_PORT,
     owner::EndpointChange,
-    plumbing::DNS_PORT,
     problems::{Kind, Problem, RETRYING},
 };
 

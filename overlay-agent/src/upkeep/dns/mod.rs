@@ -1,4 +1,4 @@
-//! The DNS server for this node's containers. In a swarm, `swarm::relay` and `swarm::watcher` fill its zone; in a
+//! The DNS server for this node's containers. With managers, `member::relay` and `member::watcher` fill its zone; in a
 //! static cluster, [`sync_static_zone`] does.
 
 mod clients;
@@ -27,13 +27,13 @@ pub(crate) use handover::release_clients;
 use leftovers::remove_leftovers;
 pub(super) use loopback::Inputs as LoopbackInputs;
 use overlay_dns::{Endpoint, NetworkFacts, Responder, Servers, serve};
-use overlay_model::{Attachment, Desired, Place, Vni};
+use overlay_model::{Attachment, Desired, OverlayAddress, Vni};
 use stored::Listener;
 use tokio::{sync::mpsc, time::sleep};
 
 use crate::{
+    host_network::{DNS_ADDRESSES, DNS_PORT},
     owner::EndpointChange,
-    plumbing::{DNS_ADDRESSES, DNS_PORT},
     shared::{Names, Shared},
 };
 
@@ -193,7 +193,7 @@ fn update(names: &Names, attachment: &Attachment, is_here: bool) {
         let vni = attachment.vni;
         let endpoint =
             is_here.then(|| Endpoint::new(&attachment.name, &attachment.id, &attachment.aliases));
-        names.set_local(Place { vni, address }, endpoint);
+        names.set_local(OverlayAddress { vni, address }, endpoint);
     }
 }
 

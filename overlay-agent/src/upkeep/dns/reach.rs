@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use overlay_datapath::control::policy::{Counterpart, Subject};
 use overlay_dns::Zone;
 use overlay_model::{
-    Attachment, Place,
+    Attachment, OverlayAddress,
     policy::{self, Direction},
 };
 
@@ -23,7 +23,7 @@ pub(super) fn retain(
 ) {
     let (vni, network) = (asker.vni, zone.view().networks.get(&asker.vni));
     let sender = Subject::new(asker, network);
-    let may_reach = |place: Place| {
+    let may_reach = |place: OverlayAddress| {
         let (service, local) = (zone.service_behind(place), directory.at(place));
         let has_lists = sender.has_lists()
             || service.is_some_and(|it| policy::is_in_labels(&it.labels))
@@ -49,7 +49,7 @@ pub(super) fn retain(
     };
     let (mut by_service, are_many) = (BTreeMap::new(), addresses.len() > FEW);
     addresses.retain(|&address| {
-        let place = Place { vni, address };
+        let place = OverlayAddress { vni, address };
         match zone.service_behind(place).filter(|_| are_many) {
             Some(service) => *by_service
                 .entry((service.id, address.is_ipv4()))

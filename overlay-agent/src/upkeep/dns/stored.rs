@@ -8,7 +8,7 @@ use std::{
 
 use overlay_dns::Sockets;
 
-use crate::plumbing::{STORED_DNS_NAMESPACE, store};
+use crate::host_network::{STORED_DNS_NAMESPACE, store};
 
 /// Where a UDP and a TCP socket listen.
 #[derive(Clone, Copy, Debug)]

@@ -1,5 +1,5 @@
 //! Requests whose first fragment is overtaken by a later one. Only the first has the ports, so all fragments of such a packet
-//! are passed to the kernel, which reassembles packets for its conntrack. A rule of the agent (`plumbing/rules`) then sends the
+//! are passed to the kernel, which reassembles packets for its conntrack. A rule of the agent (`host_network/rules`) then sends the
 //! packet back to the programs through the gateway, with its fragments in order.
 
 use overlay_common::marks::{REASSEMBLE, REASSEMBLED};

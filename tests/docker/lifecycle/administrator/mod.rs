@@ -267,9 +267,7 @@ impl Administrator {
         self.power_on(&[from, to]);
         self.join(to, Role::Worker);
         let log = self.scene.sh(to, "journalctl --unit=overlay-agent --since=\"$(systemctl show --value -p UserspaceTimestamp)\"");
-        let (before, _) = log
-            .split_once("joining the cluster")
-            .unwrap_or((&log, ""));
+        let (before, _) = log.split_once("joining the cluster").unwrap_or((&log, ""));
         assert!(
             !before.contains("running as a cluster member"),
             "the clone speaks as the original:\n{log}"

@@ -12,11 +12,11 @@ mod invited;
 mod join;
 mod leader;
 mod link;
+mod log_rollback;
 mod machine;
 mod managers;
 mod occupancy;
 mod request;
-mod setback;
 mod trust;
 mod worker_networks;
 

@@ -1,7 +1,7 @@
 //! Checks a worker's request for an address in another node's block. The log records who holds the block, but only the
 //! gossip knows whether an endpoint has the address.
 
-use overlay_model::{NodeId, Place};
+use overlay_model::{NodeId, OverlayAddress};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Manager, refused};
@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Asks the agent which node has an endpoint at an address.
-pub type Occupancy = mpsc::Sender<(Place, oneshot::Sender<Option<NodeId>>)>;
+pub type Occupancy = mpsc::Sender<(OverlayAddress, oneshot::Sender<Option<NodeId>>)>;
 
 impl Manager {
     /// Completes when a node has asked this leader for an address whose holder does not answer, and so cannot give it back.

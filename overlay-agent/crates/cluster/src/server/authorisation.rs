@@ -119,8 +119,11 @@ pub fn effective_role(certified: Role, status: MemberStatus) -> Result<Role, Ser
 
 /// The refusal for a removed node.
 pub(crate) fn removed() -> ServerError {
-    ServerError::new(ErrorKind::Forbidden, "this node was removed from the cluster")
-        .with_help("run `overlay swarm leave --force`, then join again if needed")
+    ServerError::new(
+        ErrorKind::Forbidden,
+        "this node was removed from the cluster",
+    )
+    .with_help("run `overlay swarm leave --force`, then join again if needed")
 }
 
 #[cfg(test)]

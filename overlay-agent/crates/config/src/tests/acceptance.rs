@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use overlay_model::{Attach, Encap, Interfaces, Limits, Place, Vni};
+use overlay_model::{Attach, Encap, Interfaces, Limits, OverlayAddress, Vni};
 use proptest::prelude::*;
 
 use super::{CLUSTER, cluster, desired, message_of, parse, with};
@@ -70,7 +70,7 @@ fn everything_given_is_kept() {
     assert_eq!(timeouts.udp, Duration::from_secs(1));
     assert_eq!(timeouts.sctp, Duration::from_hours(5 * 24));
     let node = desired(&settings).this_node().unwrap();
-    let single = Place {
+    let single = OverlayAddress {
         vni: Vni::try_from(4096).unwrap(),
         address: address("10.1.0.200"),
     };

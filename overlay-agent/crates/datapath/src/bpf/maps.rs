@@ -121,7 +121,7 @@ define_maps! {
     Policy => policy: HashMap<MapData, u32, Policy> = map::POLICY,
     Interface => interface: HashMap<MapData, u32, Interface> = map::INTERFACE,
     Endpoint => endpoint: HashMap<MapData, EndpointKey, Endpoint> = map::ENDPOINT,
-    Station => station: HashMap<MapData, StationKey, u32> = map::STATION,
+    LocalMac => station: HashMap<MapData, StationKey, u32> = map::STATION,
     Listener => listener: HashMap<MapData, ListenerKey, u32> = map::LISTENER,
     OwnAddress => own_address: HashMap<MapData, Address, u32> = map::OWN_ADDRESS,
     OwnRange => own_range: LpmTrie<MapData, BlockKey, u32> = map::OWN_RANGE,

@@ -235,7 +235,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::lru::<SocketDestinationKey, SocketDestination>(map::SOCKET_END, sockets),
         table_spec(Table::PeerDevice)
             .sized(peers.saturating_mul(UnderlayRoute::MAX_DEVICES as u32)),
-        table_spec(Table::Station).sized(endpoints),
+        table_spec(Table::LocalMac).sized(endpoints),
         MapSpec::lru::<StationKey, Learned>(map::LEARNED, 16_384),
         MapSpec::lru::<u32, u64>(map::ANNOUNCED_MAC, 4096),
         table_spec(Table::Listener).sized(endpoints.saturating_mul(LISTENERS)),

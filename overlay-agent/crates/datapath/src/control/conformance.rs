@@ -9,10 +9,10 @@ use std::{
 use ipnet::IpNet;
 use overlay_model::{
     BackendEntry, BackendId, BridgePortEntry, ClientKey, Encap, EndpointEntry, IdentityEntry,
-    InterfaceEntry, MacAddress, NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry,
-    PeerId, Place, PolicyEntry, PortEntry, PortKey, PortPrefix, PortsKey, Protocol, RangeEntry,
-    RingSpan, RouteEntry, RuleKey, SLOTS, Target, VipEntry, Vni,
-    switch::{List, ListenerKey, Station},
+    InterfaceEntry, MacAddress, NamespaceEntry, NetworkEntry, NodeEntry, OverlayAddress,
+    PeerDevice, PeerEntry, PeerId, PolicyEntry, PortEntry, PortKey, PortPrefix, PortsKey, Protocol,
+    RangeEntry, RingSpan, RouteEntry, RuleKey, SLOTS, Target, VipEntry, Vni,
+    switch::{List, ListenerKey, LocalMac},
 };
 
 use super::{Datapath, Hook, Key, Row, Table, Tables};
@@ -61,7 +61,7 @@ pub(super) fn rows() -> Vec<Row> {
         peer: PeerId(peer),
         mac,
     };
-    let place = |number, address: &str| Place {
+    let place = |number, address: &str| OverlayAddress {
         vni: vni(number),
         address: ip(address),
     };
@@ -102,7 +102,7 @@ pub(super) fn rows() -> Vec<Row> {
         is_unchecked: ifindex % 2 == 0,
         passes_host_end: ifindex % 2 == 1,
     };
-    let station = |last| Station {
+    let station = |last| LocalMac {
         vni: vni(1),
         mac: mac(last),
     };
@@ -169,8 +169,8 @@ pub(super) fn rows() -> Vec<Row> {
         Row::Ring(1, [4; SLOTS]),
         Row::Vip(place(1, "10.1.0.9"), vip(32)),
         Row::Vip(place(1, "fd00::9"), vip(0)),
-        Row::Station(station(5), 8),
-        Row::Station(station(6), 9),
+        Row::LocalMac(station(5), 8),
+        Row::LocalMac(station(6), 9),
         Row::Listener(listener("239.1.1.1", List::Endpoints), 20),
         Row::Listener(listener("ff02::fb", List::Nodes), 1),
         Row::OwnAddress(ip("192.0.2.1"), 7),
@@ -238,7 +238,7 @@ fn policy_rows() -> [Row; 8] {
         rule(Target::Addresses(net("0.0.0.0/0")), 0),
         rule(Target::Addresses(net("::/0")), 22),
         Row::Identity(
-            Place {
+            OverlayAddress {
                 vni: vni(1),
                 address: ip("10.1.0.5"),
             },

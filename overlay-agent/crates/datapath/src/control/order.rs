@@ -91,7 +91,7 @@ mod tests {
             Table::OwnRange,
             Table::OwnAddress,
             Table::Listener,
-            Table::Station,
+            Table::LocalMac,
             Table::Endpoint,
             Table::Interface,
             Table::Policy,

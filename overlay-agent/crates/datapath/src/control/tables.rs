@@ -10,10 +10,10 @@ use std::{
 use ipnet::IpNet;
 use overlay_model::{
     BackendEntry, BackendId, BridgePortEntry, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER,
-    IdentityEntry, InterfaceEntry, NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry,
-    PeerId, Place, PolicyEntry, PortEntry, PortKey, PortPrefix, PortsKey, RangeEntry, RouteEntry,
-    RuleKey, Slots, Target, VipEntry, Vni,
-    switch::{ListenerKey, Station},
+    IdentityEntry, InterfaceEntry, NamespaceEntry, NetworkEntry, NodeEntry, OverlayAddress,
+    PeerDevice, PeerEntry, PeerId, PolicyEntry, PortEntry, PortKey, PortPrefix, PortsKey,
+    RangeEntry, RouteEntry, RuleKey, Slots, Target, VipEntry, Vni,
+    switch::{ListenerKey, LocalMac},
 };
 
 use super::{Inspect, OperationError, schema::define_tables};
@@ -28,7 +28,7 @@ define_tables! {
     PeerDevice(PeerDevice, PeerId) in peer_devices,
     Network(Vni, NetworkEntry) in networks,
     /// Exact routes.
-    Route(Place, RouteEntry) in routes,
+    Route(OverlayAddress, RouteEntry) in routes,
     /// Block routes: the longest prefix wins, and an exact route wins over all.
     Block((Vni, IpNet), RouteEntry) in blocks,
     /// Tasks of services.
@@ -40,7 +40,7 @@ define_tables! {
     /// The set of ports that a list allows for a peer.
     Rule(RuleKey, u64) in rules,
     /// The names by which rules know each address.
-    Identity(Place, IdentityEntry) in identities,
+    Identity(OverlayAddress, IdentityEntry) in identities,
     /// The containers' ports of Docker's bridge, by the host's end of their pairs.
     BridgePort(u32, BridgePortEntry) in bridge_ports,
     /// The lists of each container that has any, by the host's end of its pair.
@@ -48,9 +48,9 @@ define_tables! {
     /// The source addresses that each container may use, by the host's end of its pair.
     Interface(u32, InterfaceEntry) in interfaces,
     /// How each container is reached.
-    Endpoint(Place, EndpointEntry) in endpoints,
+    Endpoint(OverlayAddress, EndpointEntry) in endpoints,
     /// The host end of the container that has each Ethernet address.
-    Station(Station, u32) in stations,
+    LocalMac(LocalMac, u32) in stations,
     /// Who gets copies of multicast and broadcast: host ends and peers, or 0 for a gap.
     Listener(ListenerKey, u32) in listeners,
     /// This node's own addresses, each with the device from which its answers leave, or 0.
@@ -65,9 +65,9 @@ define_tables! {
     Port(PortKey, PortEntry) in ports,
     /// Which published range has a port.
     PortRange(PortPrefix, RangeEntry) in port_ranges,
-    Vip(Place, VipEntry) in vips,
+    Vip(OverlayAddress, VipEntry) in vips,
     /// The endpoint behind each transit address.
-    Transit(IpAddr, Place) in transit,
+    Transit(IpAddr, OverlayAddress) in transit,
     /// This node; nothing while it has no gateway.
     Node((), NodeEntry) in node,
     /// Networks of each network namespace, by cookie.
@@ -121,7 +121,7 @@ impl fmt::Display for Key {
                 length,
             }) => write!(f, "ports {port}/{length} ({protocol}) at {address}"),
             Self::Client(ClientKey { port, clients }) => write!(f, "{clients} at {port}"),
-            Self::Station(Station { vni, mac }) => write!(f, "{mac} in vni {vni}"),
+            Self::LocalMac(LocalMac { vni, mac }) => write!(f, "{mac} in vni {vni}"),
             Self::Listener(ListenerKey {
                 group, position, ..
             }) => {
@@ -266,7 +266,7 @@ impl Tables {
 
     /// Whether a network has virtual addresses.
     pub(super) fn has_vips(&self, vni: Vni) -> bool {
-        let first = Place {
+        let first = OverlayAddress {
             vni,
             address: IpAddr::from([0; 4]),
         };

@@ -19,8 +19,8 @@ use std::{
 pub use network::{NetworkFacts, Origin};
 pub(crate) use network::{NetworkNames, Target};
 use overlay_model::{
-    Claim, ClusterService, ClusterView, DockerState, EndpointMode, Place, Protocol, ServiceId,
-    TaskClaim, TaskState, Vni, policy,
+    Claim, ClusterService, ClusterView, DockerState, EndpointMode, OverlayAddress, Protocol,
+    ServiceId, TaskClaim, TaskState, Vni, policy,
 };
 use sharded::Sharded;
 
@@ -197,7 +197,12 @@ impl Zone {
     }
 
     /// Sets the endpoint that `origin` reports at an address; `None` removes it.
-    pub fn set_endpoint(&mut self, place: Place, origin: Origin, endpoint: Option<Endpoint>) {
+    pub fn set_endpoint(
+        &mut self,
+        place: OverlayAddress,
+        origin: Origin,
+        endpoint: Option<Endpoint>,
+    ) {
         let endpoint = endpoint.map(Arc::new);
         self.network(place.vni).set(place.address, origin, endpoint);
         self.drop_if_empty(place.vni);
@@ -221,7 +226,7 @@ impl Zone {
     }
 
     /// The name of the service that has this virtual address, or of which there is a live task.
-    pub fn service_at(&self, place: Place) -> Option<&str> {
+    pub fn service_at(&self, place: OverlayAddress) -> Option<&str> {
         let names = self.names(place.vni)?;
         if let Some(service) = names.service_at(place.address) {
             return Some(&service.name);
@@ -232,7 +237,7 @@ impl Zone {
     }
 
     /// The service of a virtual address or a task.
-    pub fn service_behind(&self, place: Place) -> Option<&ClusterService> {
+    pub fn service_behind(&self, place: OverlayAddress) -> Option<&ClusterService> {
         let names = self.names(place.vni)?;
         let of_task = || Some(names.endpoint(place.address)?.task?.service);
         let id = names
@@ -243,7 +248,7 @@ impl Zone {
     }
 
     /// The names by which rules know an address, if they are known.
-    pub fn identity(&self, place: Place) -> Option<policy::Names> {
+    pub fn identity(&self, place: OverlayAddress) -> Option<policy::Names> {
         let service = self.service_behind(place).map(policy::ServicePolicy::from);
         match self.names(place.vni)?.endpoint(place.address) {
             Some(endpoint) => policy::Names::of(&endpoint.name, service.as_ref(), &endpoint.origin),
@@ -252,7 +257,7 @@ impl Zone {
     }
 
     /// The name of the endpoint that has an address.
-    pub fn endpoint_at(&self, place: Place) -> Option<&str> {
+    pub fn endpoint_at(&self, place: OverlayAddress) -> Option<&str> {
         Some(&self.names(place.vni)?.endpoint(place.address)?.name)
     }
 

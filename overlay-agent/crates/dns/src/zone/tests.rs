@@ -8,8 +8,8 @@ fn addresses(zone: &Zone, network: u32, name: &str) -> Option<Vec<String>> {
     Some(addresses.iter().map(ToString::to_string).collect())
 }
 
-fn place(network: u32, address: &str) -> Place {
-    Place {
+fn place(network: u32, address: &str) -> OverlayAddress {
+    OverlayAddress {
         vni: vni(network),
         address: ip(address),
     }

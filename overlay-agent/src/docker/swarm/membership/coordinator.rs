@@ -27,7 +27,7 @@ use super::{
     rotation::Rotation,
     tokens,
 };
-use crate::{clock::unix_time, problems::Problem, swarm::Access};
+use crate::{clock::unix_time, member::Access, problems::Problem};
 
 /// After this time, invitations are made anew, with the managers' present addresses.
 const INVITATION_TIME: Duration = Duration::from_mins(2);

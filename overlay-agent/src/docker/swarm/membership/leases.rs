@@ -9,7 +9,7 @@ use overlay_model::NodeId;
 use tracing::info;
 
 use super::{Failure, plan::Nodes};
-use crate::swarm::{Access, Lifecycle};
+use crate::member::{Access, Lifecycle};
 
 /// Completes when this host leads, and a node has asked for such an address.
 pub(super) async fn contested(lifecycle: &Lifecycle) {

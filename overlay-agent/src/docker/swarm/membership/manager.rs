@@ -33,9 +33,9 @@ use super::{
 use crate::{
     clock::unix_time,
     docker::{swarm::joining::is_younger_than, unreadable},
+    member::{Access, stored_key},
     problems::Problem,
     status::nodes,
-    swarm::{Access, stored_key},
 };
 
 /// Least time between two rebuilds for a node that says it is ahead of the log. It may be lying.

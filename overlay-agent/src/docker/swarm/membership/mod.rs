@@ -55,8 +55,8 @@ pub(in crate::docker) use self::{
 use super::joining;
 use crate::{
     docker::driver::DockerDriver,
+    member::{Access, Lifecycle, stored_key},
     problems::{Kind, Problem},
-    swarm::{Access, Lifecycle, stored_key},
 };
 
 /// Time between two comparisons: Docker sends no event when this node joins, leaves, or is promoted.

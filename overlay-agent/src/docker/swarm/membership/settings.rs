@@ -15,7 +15,7 @@ use overlay_docker::{
 };
 use overlay_model::subnet::overlap;
 
-use crate::swarm::any_address;
+use crate::member::any_address;
 
 /// Our usual ports beside Docker for managers and for VXLAN, each with the one to take if Docker has that.
 const CONTROL_PORTS: (u16, u16) = (2378, 2377);

@@ -28,8 +28,8 @@ use super::{
 use crate::{
     clock::unix_time,
     docker::swarm::services::{DockersServices, is_all_dockers},
+    member::{Access, Lifecycle, Rebuild, Rebuilt},
     problems::Problem,
-    swarm::{Access, Lifecycle, Rebuild, Rebuilt},
 };
 
 /// Bytes of the longest copy. Docker's store takes 1.5 MB at once.
@@ -294,7 +294,10 @@ impl<'a> Store<'a> {
                     "the managers' log was set back; rebuilding the cluster"
                 );
             } else {
-                info!(generation, "no manager has a leader; rebuilding the cluster");
+                info!(
+                    generation,
+                    "no manager has a leader; rebuilding the cluster"
+                );
             }
             let Host { docker, addresses } = host;
             let request = Rebuild {

@@ -33,8 +33,8 @@ use self::{
 use super::networks::SwarmNetworks;
 use crate::{
     docker::{driver::DockerDriver, service_id, service_steps::Step, unreadable},
+    member::{Access, claims_in},
     problems::{Kind, Problem},
-    swarm::{Access, claims_in},
 };
 
 /// Time between two comparisons while a service is [active](Activity).

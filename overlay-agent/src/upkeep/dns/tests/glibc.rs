@@ -14,7 +14,7 @@ use overlay_dns::{
     ResolvConf, Responder, Servers, Source, Zone, serve,
 };
 use overlay_kernel::netlink::{Namespace, Socket};
-use overlay_model::{NamespaceId, Place};
+use overlay_model::{NamespaceId, OverlayAddress};
 use tokio::{net::TcpSocket, process::Command, runtime, sync::watch, task::JoinSet, time::timeout};
 
 use super::{ip, vni};
@@ -64,7 +64,7 @@ fn zone() -> Zone {
         ("db.example", "10.1.0.3"),
         ("box", "fd00:1::2"),
     ] {
-        let place = Place {
+        let place = OverlayAddress {
             vni: vni(4096),
             address: ip(address),
         };

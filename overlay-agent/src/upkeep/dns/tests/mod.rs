@@ -99,7 +99,7 @@ fn what_is_claimed_has_names_until_it_is_withdrawn() {
         }),
         index: 1,
     };
-    let place = Place {
+    let place = OverlayAddress {
         vni: claim.vni,
         address: ip("10.1.0.9"),
     };

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 use super::{Definitions, choices, is_required, properties, referred};
 
 /// No enum may have more variants.
-const MOST_CHOICES: usize = 8;
+const MAX_CHOICES: usize = 8;
 
 /// Values with every key, and without the defaults that serde leaves out. Together they have every variant.
 pub(super) fn full(schema: &Value, definitions: &Definitions) -> Vec<Value> {
     let of_choice = |choice| sample(schema, definitions, Some(choice));
-    (0..MOST_CHOICES).map(of_choice).collect()
+    (0..MAX_CHOICES).map(of_choice).collect()
 }
 
 /// The value with only the required keys, and with `null` and empty lists where they are allowed.
@@ -26,7 +26,7 @@ fn sample(schema: &Value, definitions: &Definitions, choice: Option<usize>) -> V
         return inner(&definitions[name]);
     }
     if let Some(mut choices) = choices(schema) {
-        assert!(choices.len() <= MOST_CHOICES, "{schema}");
+        assert!(choices.len() <= MAX_CHOICES, "{schema}");
         let Some(choice) = choice else {
             return inner(choices.last().unwrap());
         };

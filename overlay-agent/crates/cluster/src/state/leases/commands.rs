@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
 use overlay_model::{
-    Lease, Network, NetworkId, NodeId, Place, Vni,
+    Lease, Network, NetworkId, NodeId, OverlayAddress, Vni,
     subnet::{not_a_host, overlap},
 };
 
@@ -20,7 +20,7 @@ use super::{
 impl State {
     /// If a change leases an address that another node holds: the address, that node, and the refusal in case it uses
     /// the address.
-    pub fn contested(&self, change: &Change) -> Option<(Place, NodeId, ChangeRefusal)> {
+    pub fn contested(&self, change: &Change) -> Option<(OverlayAddress, NodeId, ChangeRefusal)> {
         let &Change::LeaseAddress {
             node,
             network,
@@ -40,7 +40,7 @@ impl State {
             node: holder,
         };
         let vni = definition.vni;
-        Some((Place { vni, address }, holder, refusal))
+        Some((OverlayAddress { vni, address }, holder, refusal))
     }
 
     /// If a change leases an address that a node has kept when it left or was removed: the change that frees it.

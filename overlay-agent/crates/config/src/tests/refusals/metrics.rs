@@ -12,7 +12,7 @@ fn listen(place: &str) -> String {
 
 #[test]
 fn a_place_without_an_address() {
-    for text in ["localhost:9469", ":9469", "9469", "224.0.0.1:9469"] {
+    for text in ["localhost:9469", "9469", "224.0.0.1:9469"] {
         refused(
             &listen(text),
             &format!(

@@ -4,11 +4,11 @@ use overlay_common::endpoint::{
     ENDPOINT_ENCRYPTED, ENDPOINT_PASSES_HOST_END, ENDPOINT_REVERSE_NAT, ENDPOINT_UNCHECKED,
     Endpoint, EndpointKey,
 };
-use overlay_model::{EndpointEntry, MacAddress, Place};
+use overlay_model::{EndpointEntry, MacAddress, OverlayAddress};
 
 use super::{Codec, flag, network_or_probes};
 
-impl Codec for Place {
+impl Codec for OverlayAddress {
     type Encoded = EndpointKey;
 
     fn encode(self) -> EndpointKey {

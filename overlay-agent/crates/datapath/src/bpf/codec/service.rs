@@ -13,8 +13,8 @@ use overlay_common::{
     },
 };
 use overlay_model::{
-    BackendEntry, BackendId, ClientKey, PeerId, Place, PortEntry, PortKey, PortPrefix, Protocol,
-    RangeEntry, RingSpan, VipEntry, Vni,
+    BackendEntry, BackendId, ClientKey, OverlayAddress, PeerId, PortEntry, PortKey, PortPrefix,
+    Protocol, RangeEntry, RingSpan, VipEntry, Vni,
 };
 
 use super::{
@@ -204,7 +204,7 @@ impl Codec for BackendEntry {
 
     fn decode(value: Backend) -> Option<Self> {
         Some(Self {
-            place: Place::decode(EndpointKey::new(value.vni, value.address))?,
+            place: OverlayAddress::decode(EndpointKey::new(value.vni, value.address))?,
             peer: (value.peer != 0).then_some(PeerId(value.peer)),
             service: value.service,
             next: (value.next != 0).then_some(BackendId(value.next)),

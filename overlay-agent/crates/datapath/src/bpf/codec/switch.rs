@@ -4,8 +4,8 @@ use overlay_common::switch::{
     self, LIST_ENDPOINTS, LIST_NODES, LIST_NODES_BY_NUMBER, StationKey, mac_bytes, mac_number,
 };
 use overlay_model::{
-    MacAddress, Place, Vni,
-    switch::{List, ListenerKey, MAX_ENDPOINTS, MAX_NODES, Station},
+    MacAddress, OverlayAddress, Vni,
+    switch::{List, ListenerKey, LocalMac, MAX_ENDPOINTS, MAX_NODES},
 };
 
 use super::Codec;
@@ -15,7 +15,7 @@ const _: () = assert!(MAX_ENDPOINTS == switch::MAX_ENDPOINTS && MAX_NODES == swi
 /// The bits of a position.
 const POSITION: u32 = LIST_NODES - 1;
 
-impl Codec for Station {
+impl Codec for LocalMac {
     type Encoded = StationKey;
 
     fn encode(self) -> StationKey {
@@ -49,7 +49,7 @@ impl Codec for ListenerKey {
 
     fn decode(key: switch::ListenerKey) -> Option<Self> {
         Some(Self {
-            group: Place {
+            group: OverlayAddress {
                 vni: Vni::decode(key.vni)?,
                 address: key.group.into(),
             },

@@ -8,8 +8,8 @@ use ipnet::IpNet;
 use overlay_common::{endpoint::EndpointKey, socket::Namespace};
 use overlay_model::{
     BackendEntry, BackendId, ClientKey, Encap, EndpointEntry, InterfaceEntry, NamespaceEntry,
-    NetworkEntry, NodeEntry, PeerEntry, PeerId, Place, PortEntry, PortKey, PortPrefix, Protocol,
-    RangeEntry, RingSpan, RouteEntry, VipEntry, Vni,
+    NetworkEntry, NodeEntry, OverlayAddress, PeerEntry, PeerId, PortEntry, PortKey, PortPrefix,
+    Protocol, RangeEntry, RingSpan, RouteEntry, VipEntry, Vni,
 };
 use proptest::prelude::*;
 
@@ -91,7 +91,7 @@ proptest! {
         number: u32,
         mac in prop::option::of(mac()),
     ) {
-        survives(Place { vni, address })?;
+        survives(OverlayAddress { vni, address })?;
         survives(RouteEntry { peer: PeerId(number), mac })?;
     }
 
@@ -148,7 +148,7 @@ proptest! {
         let peer = peer.map(PeerId);
         survives(BackendId(backend))?;
         let next = peer.map(|_| BackendId(backend));
-        survives(BackendEntry { place: Place { vni, address }, peer, service, next })?;
+        survives(BackendEntry { place: OverlayAddress { vni, address }, peer, service, next })?;
         for is_by_client in [false, true] {
             survives(VipEntry { ring: RingSpan { first, size }, service, is_by_client })?;
         }
@@ -258,7 +258,10 @@ fn what_no_agent_writes_is_invalid() {
     let entry = NamespaceEntry::HOST.encode();
 
     assert_eq!(Vni::decode(0), None);
-    assert_eq!(Place::decode(EndpointKey::new(1 << 24, address)), None);
+    assert_eq!(
+        OverlayAddress::decode(EndpointKey::new(1 << 24, address)),
+        None
+    );
     assert_eq!(BackendId::decode(0), None);
     assert_eq!(<()>::decode(1), None);
     assert_eq!(

@@ -13,7 +13,7 @@ use overlay_common::{
         progress::{self, ConnState},
     },
 };
-use overlay_model::{FlowTimeouts, Place};
+use overlay_model::{FlowTimeouts, OverlayAddress};
 
 /// IP protocols with a timeout of their own.
 const TCP: u8 = 6;
@@ -35,7 +35,7 @@ const IDLE_S: u32 = 3;
 /// A container's end of a TCP connection.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct ContainerSocket {
-    pub owner: Place,
+    pub owner: OverlayAddress,
     pub port: u16,
     pub peer: SocketAddr,
 }
@@ -114,7 +114,7 @@ impl<'a> Connection<'a> {
         if key.protocol() != TCP || flow.state & 0xf != progress::RESET || !has_spoken {
             return None;
         }
-        let owner = Place {
+        let owner = OverlayAddress {
             vni: own
                 .vni()
                 .try_into()

@@ -6,7 +6,7 @@ use std::{
     net::IpAddr,
 };
 
-use overlay_model::{BackendId, FIRST_LOCAL_NUMBER, PeerId, Place, PortKey, RingSpan};
+use overlay_model::{BackendId, FIRST_LOCAL_NUMBER, OverlayAddress, PeerId, PortKey, RingSpan};
 
 use super::installed::{Backend, Installed, Ring, RingKey, Scope};
 use crate::control::{
@@ -42,7 +42,7 @@ impl Earlier {
                 (Scope::Here, port.here),
             ] {
                 let address = key.address;
-                let place = Place {
+                let place = OverlayAddress {
                     vni: port.vni,
                     address,
                 };

@@ -6,8 +6,8 @@ use std::{
 };
 
 use overlay_model::{
-    BackendEntry, BackendId, Balanced, ClientKey, PeerId, Place, PortEntry, PortKey, PublishMode,
-    PublishedPort, RingSpan, SLOTS, Slots, Task, VipEntry, Vni,
+    BackendEntry, BackendId, Balanced, ClientKey, OverlayAddress, PeerId, PortEntry, PortKey,
+    PublishMode, PublishedPort, RingSpan, SLOTS, Slots, Task, VipEntry, Vni,
 };
 
 use super::{Extent, TableUpdate, numbers::Numbers};
@@ -21,9 +21,9 @@ use crate::control::{
 #[derive(Clone, Debug, Default)]
 pub(super) struct Installed {
     number: u32,
-    pub(super) backends: BTreeMap<Place, Backend>,
+    pub(super) backends: BTreeMap<OverlayAddress, Backend>,
     pub(super) rings: BTreeMap<RingKey, Ring>,
-    pub(super) vips: BTreeSet<Place>,
+    pub(super) vips: BTreeSet<OverlayAddress>,
     pub(super) ports: BTreeSet<PortKey>,
     pub(super) clients: BTreeSet<ClientKey>,
 }
@@ -68,7 +68,7 @@ pub(super) struct Ring {
 
 impl RingKey {
     /// The ring for addresses of this network and family.
-    pub(super) fn of(place: Place, scope: Scope) -> Self {
+    pub(super) fn of(place: OverlayAddress, scope: Scope) -> Self {
         Self {
             vni: place.vni,
             is_ipv4: place.address.is_ipv4(),
@@ -76,7 +76,7 @@ impl RingKey {
         }
     }
 
-    fn includes(self, place: Place, backend: &Backend) -> bool {
+    fn includes(self, place: OverlayAddress, backend: &Backend) -> bool {
         let is_in_scope = match self.scope {
             Scope::Everywhere => true,
             Scope::Here => backend.node.is_none(),
@@ -173,7 +173,7 @@ impl Step<'_> {
         wanted.ports.iter().flat_map(keys).collect()
     }
 
-    fn backends(&mut self, before: &Installed) -> BTreeMap<Place, Backend> {
+    fn backends(&mut self, before: &Installed) -> BTreeMap<OverlayAddress, Backend> {
         let mut backends = BTreeMap::new();
         for (place, task) in &self.wanted.tasks {
             if task
@@ -217,7 +217,7 @@ impl Step<'_> {
     fn ring(
         &mut self,
         ring_key: RingKey,
-        backends: &BTreeMap<Place, Backend>,
+        backends: &BTreeMap<OverlayAddress, Backend>,
         before: Option<&Ring>,
     ) -> Ring {
         let mut members: Vec<Member> = backends
@@ -345,7 +345,7 @@ impl Installed {
 
     fn backend_rows(&self, peers: &BTreeMap<IpAddr, PeerId>) -> Vec<Row> {
         let successors = self.successors();
-        let row = |(place, backend): (&Place, &Backend)| {
+        let row = |(place, backend): (&OverlayAddress, &Backend)| {
             let peer = match backend.node {
                 Some(node) => Some(*peers.get(&node)?),
                 None => None,
@@ -363,8 +363,8 @@ impl Installed {
 
     /// Leads from each open backend to one of the same node and family in the next network, and from the last network to the
     /// first. A published port has a ring in one network only, and containers may be on another.
-    fn successors(&self) -> BTreeMap<Place, BackendId> {
-        type Networks = BTreeMap<Vni, Vec<(Place, BackendId)>>;
+    fn successors(&self) -> BTreeMap<OverlayAddress, BackendId> {
+        type Networks = BTreeMap<Vni, Vec<(OverlayAddress, BackendId)>>;
         let mut nodes: BTreeMap<(Option<IpAddr>, bool), Networks> = BTreeMap::new();
         for (place, backend) in &self.backends {
             if backend.is_open && !self.ports.is_empty() {
@@ -405,7 +405,7 @@ impl Installed {
         let has_remote_tasks = self.backends.values().any(|it| it.node.is_some());
         let row = |port: &PublishedPort, key: PortKey| {
             let address = key.address;
-            let ring = |scope| self.span(RingKey::of(Place { vni, address }, scope));
+            let ring = |scope| self.span(RingKey::of(OverlayAddress { vni, address }, scope));
             let is_host = port.mode == PublishMode::Host;
             let entry = PortEntry {
                 everywhere: if is_host {
@@ -462,7 +462,7 @@ fn ring_keys(wanted: &Balanced) -> BTreeSet<RingKey> {
     };
     for port in &wanted.ports {
         for PortKey { address, .. } in port_keys(port) {
-            let place = Place { vni, address };
+            let place = OverlayAddress { vni, address };
             ring_keys.insert(RingKey::of(place, Scope::Here));
             if port.mode == PublishMode::Ingress {
                 ring_keys.insert(RingKey::of(place, Scope::Everywhere));
@@ -491,7 +491,7 @@ fn clients(wanted: &Balanced) -> BTreeSet<ClientKey> {
 }
 
 /// The seed for a backend's slots in rings: FNV-1a, the same on every node and in every release.
-fn seed(place: Place) -> u64 {
+fn seed(place: OverlayAddress) -> u64 {
     let address = match place.address {
         IpAddr::V4(address) => address.to_ipv6_mapped(),
         IpAddr::V6(address) => address,

@@ -5,7 +5,7 @@ use std::{
 };
 
 use overlay_model::{
-    BackendEntry, BackendId, Place, PortKey, Protocol, PublishMode, RingSpan, Task, Vni,
+    BackendEntry, BackendId, OverlayAddress, PortKey, Protocol, PublishMode, RingSpan, Task, Vni,
 };
 use proptest::prelude::*;
 
@@ -24,8 +24,8 @@ fn service(number: u128) -> ServiceId {
     ServiceId::from_random(number)
 }
 
-fn place(address: &str) -> Place {
-    Place {
+fn place(address: &str) -> OverlayAddress {
+    OverlayAddress {
         vni: vni(1),
         address: ip(address),
     }
@@ -361,7 +361,7 @@ fn where_slots_are_scarce_rings_are_small_and_nobody_goes_without() {
     let mut sizes = Vec::new();
     for number in 1..=4_u128 {
         let wanted = Balanced {
-            vips: BTreeSet::from([Place {
+            vips: BTreeSet::from([OverlayAddress {
                 vni: vni(1),
                 address: IpAddr::from([10, 9, 0, number as u8]),
             }]),
@@ -394,11 +394,11 @@ proptest! {
         let mut world = World::new();
         for (number, tasks) in steps {
             let wanted = tasks.map(|tasks| Balanced {
-                vips: BTreeSet::from([Place { vni: vni(1), address: IpAddr::from([10, 9, 0, number as u8]) }]),
+                vips: BTreeSet::from([OverlayAddress { vni: vni(1), address: IpAddr::from([10, 9, 0, number as u8]) }]),
                 tasks: tasks
                     .into_iter()
                     .map(|(last, (node, instance, is_open))| {
-                        let place = Place { vni: vni(1), address: IpAddr::from([10, 0, number as u8, last]) };
+                        let place = OverlayAddress { vni: vni(1), address: IpAddr::from([10, 0, number as u8, last]) };
                         (place, Task { is_open, ..task(node, instance) })
                     })
                     .collect(),
@@ -433,7 +433,7 @@ fn ten_thousand_services_are_planned_quickly_and_one_change_touches_one() {
     };
     world.balancer.adopt(&Tables::default());
     let wanted = |number: u32, tasks: u8| Balanced {
-        vips: BTreeSet::from([Place {
+        vips: BTreeSet::from([OverlayAddress {
             vni: vni(1),
             address: IpAddr::from(0x0a00_0000_u32.wrapping_add(number).to_be_bytes()),
         }]),
@@ -442,7 +442,7 @@ fn ten_thousand_services_are_planned_quickly_and_one_change_touches_one() {
                 let address =
                     IpAddr::from((0x0b00_0000 + (number << 4) + u32::from(last)).to_be_bytes());
                 (
-                    Place {
+                    OverlayAddress {
                         vni: vni(1),
                         address,
                     },
@@ -524,7 +524,7 @@ fn a_backend_behind_a_port_leads_to_one_of_its_node_in_the_next_network() {
         ("10.1.0.6", task(0, 5)),
     ] {
         let (vni, address) = (vni(2), ip(address));
-        wanted.tasks.insert(Place { vni, address }, task);
+        wanted.tasks.insert(OverlayAddress { vni, address }, task);
     }
     let mut world = World::new();
 

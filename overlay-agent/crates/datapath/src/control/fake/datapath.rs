@@ -50,7 +50,7 @@ impl State {
                 Row::Route(_, entry) | Row::Block(_, entry) => Key::Peer(entry.peer),
                 Row::PeerAddress(_, peer) | Row::PeerDevice(_, peer) => Key::Peer(*peer),
                 Row::Endpoint(_, entry) => Key::Interface(entry.ifindex),
-                Row::Station(_, ifindex) => Key::Interface(*ifindex),
+                Row::LocalMac(_, ifindex) => Key::Interface(*ifindex),
                 Row::Transit(_, place) => Key::Endpoint(*place),
                 Row::PortRange(prefix, entry) => Key::Port(prefix.range(entry)),
                 Row::Peer(..)

@@ -11,7 +11,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_model::{
     Claim, ClusterNetwork, ClusterView, Desired, Exact, Lease, MacAddress, Member, Node, NodeId,
-    Observed, Place, ServiceChange, Vni, subnet::without,
+    Observed, OverlayAddress, ServiceChange, Vni, subnet::without,
 };
 
 use super::services::Services;
@@ -41,7 +41,7 @@ pub struct Plan {
     /// Nodes with their blocks, and networks.
     pub desired: Desired,
     /// Single addresses whose block's route is wrong or incomplete for them.
-    pub exact: Arc<BTreeMap<Place, Exact>>,
+    pub exact: Arc<BTreeMap<OverlayAddress, Exact>>,
     /// The state of services, for callers that need more than their individual changes.
     pub services: Vec<ServiceChange>,
 }
@@ -134,9 +134,9 @@ impl Cluster {
     /// Takes over the winning claim on one address; returns the change of its route, if there is one.
     pub fn claim(
         &mut self,
-        place: Place,
+        place: OverlayAddress,
         winner: Option<(NodeId, Claim)>,
-    ) -> Option<(Place, Option<Exact>)> {
+    ) -> Option<(OverlayAddress, Option<Exact>)> {
         let key = (place.vni, place.address);
         let before = self.exact(place);
         self.touch_claimed(place, winner.as_ref());
@@ -176,13 +176,13 @@ impl Cluster {
     }
 
     /// The narrowest lease around an address, if it is this node's.
-    pub fn own_lease(&self, place: Place) -> Option<Lease> {
+    pub fn own_lease(&self, place: OverlayAddress) -> Option<Lease> {
         let lease = self.owner(place)?;
         (lease.node == self.this).then_some(lease)
     }
 
     /// The node that claims an address, and its claim, as far as the gossip knows.
-    pub fn claimant(&self, place: Place) -> Option<(NodeId, &Claim)> {
+    pub fn claimant(&self, place: OverlayAddress) -> Option<(NodeId, &Claim)> {
         let found = self.observed.claims.get(&(place.vni, place.address));
         found.map(|(node, claim)| (*node, claim))
     }
@@ -272,7 +272,7 @@ impl Cluster {
     }
 
     /// The narrowest lease around an address.
-    fn owner(&self, place: Place) -> Option<Lease> {
+    fn owner(&self, place: OverlayAddress) -> Option<Lease> {
         let longest = if place.address.is_ipv4() { 32 } else { 128 };
         let around = (0..=longest)
             .rev()
@@ -281,9 +281,9 @@ impl Cluster {
         found.next().copied()
     }
 
-    fn all_exact(&self) -> BTreeMap<Place, Exact> {
+    fn all_exact(&self) -> BTreeMap<OverlayAddress, Exact> {
         let places = self.observed.claims.keys();
-        let places = places.map(|(vni, address)| Place {
+        let places = places.map(|(vni, address)| OverlayAddress {
             vni: *vni,
             address: *address,
         });
@@ -293,7 +293,7 @@ impl Cluster {
     }
 
     /// The route that an address needs for itself; none if its block's route is right.
-    fn exact(&self, place: Place) -> Option<Exact> {
+    fn exact(&self, place: OverlayAddress) -> Option<Exact> {
         let (node, claim) = self.claimant(place)?;
         if node == self.this
             || !self.present.contains(&place.vni)

@@ -2,7 +2,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use ipnet::IpNet;
 use overlay_model::{
-    Claim, ClusterNetwork, ClusterView, Exact, Lease, MacAddress, Node, NodeId, Place, Vni,
+    Claim, ClusterNetwork, ClusterView, Exact, Lease, MacAddress, Node, NodeId, OverlayAddress, Vni,
 };
 use proptest::prelude::*;
 
@@ -54,8 +54,8 @@ fn claim(address: &str, mac: Option<MacAddress>, index: u64) -> Claim {
     }
 }
 
-fn place(address: &str) -> Place {
-    Place {
+fn place(address: &str) -> OverlayAddress {
+    OverlayAddress {
         vni: vni(0),
         address: ip(address),
     }

@@ -6,11 +6,11 @@ use std::{
     sync::Arc,
 };
 
-use overlay_model::{ClusterView, Place, ServiceId, Vni};
+use overlay_model::{ClusterView, OverlayAddress, ServiceId, Vni};
 
 /// Former virtual addresses, by service.
 #[derive(Clone, Debug, Default)]
-pub(super) struct FormerVips(BTreeMap<ServiceId, BTreeSet<Place>>);
+pub(super) struct FormerVips(BTreeMap<ServiceId, BTreeSet<OverlayAddress>>);
 
 impl FormerVips {
     /// Applies a change of the managers' state. Returns the services that lose such an address to another one.
@@ -26,7 +26,7 @@ impl FormerVips {
             let left = old.networks.iter();
             let left = left.filter(|(vni, _)| !new.networks.contains_key(vni));
             for (vni, addresses) in left {
-                let places = addresses.iter().map(|address| Place {
+                let places = addresses.iter().map(|address| OverlayAddress {
                     vni: *vni,
                     address: *address,
                 });
@@ -38,9 +38,9 @@ impl FormerVips {
         }
         let services = after.services.values();
         let networks = services.flat_map(|service| &service.networks);
-        let in_use: BTreeSet<Place> = networks
+        let in_use: BTreeSet<OverlayAddress> = networks
             .flat_map(|(vni, addresses)| {
-                addresses.iter().map(|address| Place {
+                addresses.iter().map(|address| OverlayAddress {
                     vni: *vni,
                     address: *address,
                 })
@@ -76,7 +76,7 @@ impl FormerVips {
     }
 
     /// The addresses that a service still has.
-    pub(super) fn of(&self, id: ServiceId) -> impl Iterator<Item = Place> + '_ {
+    pub(super) fn of(&self, id: ServiceId) -> impl Iterator<Item = OverlayAddress> + '_ {
         self.0.get(&id).into_iter().flatten().copied()
     }
 }

@@ -11,7 +11,7 @@ use std::{
 };
 
 use overlay_model::{
-    Attachment, Place, Vni,
+    Attachment, OverlayAddress, Vni,
     switch::{ANNOUNCEMENT, BROADCAST, List, ListenerKey, MAX_ENDPOINTS, MAX_NODES, UNCHECKED},
 };
 
@@ -21,7 +21,7 @@ use crate::control::{Change, Key, Row};
 const GAP: u32 = 0;
 
 /// The underlay addresses of the other nodes that have listeners, by group.
-pub type RemoteListeners = BTreeMap<Place, BTreeSet<IpAddr>>;
+pub type RemoteListeners = BTreeMap<OverlayAddress, BTreeSet<IpAddr>>;
 
 type Table = BTreeMap<ListenerKey, u32>;
 
@@ -29,7 +29,7 @@ type Table = BTreeMap<ListenerKey, u32>;
 #[derive(Debug, Default)]
 pub struct Listeners {
     /// The host ends of this node's.
-    endpoints: BTreeMap<Place, BTreeSet<u32>>,
+    endpoints: BTreeMap<OverlayAddress, BTreeSet<u32>>,
     /// `None` while they are not known: the lists of an earlier agent stay.
     pub nodes: Option<RemoteListeners>,
 }
@@ -107,7 +107,7 @@ impl Listeners {
     }
 
     /// The peers that get the frames of each group of a network.
-    fn nodes_of(&self, vni: Vni, facts: Facts<'_>) -> BTreeMap<Place, BTreeSet<u32>> {
+    fn nodes_of(&self, vni: Vni, facts: Facts<'_>) -> BTreeMap<OverlayAddress, BTreeSet<u32>> {
         let Some(network) = facts.desired.network_by_vni(vni) else {
             return BTreeMap::new();
         };
@@ -115,10 +115,10 @@ impl Listeners {
         let remote = self.nodes.iter().flat_map(|nodes| nodes.range(places(vni)));
         let remote =
             remote.filter(|(group, _)| network.has_multicast() || group.address == UNCHECKED);
-        let mut lists: BTreeMap<Place, BTreeSet<u32>> = remote
+        let mut lists: BTreeMap<OverlayAddress, BTreeSet<u32>> = remote
             .map(|(group, nodes)| (*group, nodes.iter().filter_map(number).collect()))
             .collect();
-        let place = |address| Place { vni, address };
+        let place = |address| OverlayAddress { vni, address };
         let has_unchecked = self.endpoints.contains_key(&place(UNCHECKED));
         for (group, is_wanted) in [
             (BROADCAST, network.has_multicast()),
@@ -139,20 +139,20 @@ impl Listeners {
     }
 }
 
-fn groups(attachment: &Attachment) -> impl Iterator<Item = Place> {
+fn groups(attachment: &Attachment) -> impl Iterator<Item = OverlayAddress> {
     let broadcast = iter::once(BROADCAST).filter(|_| attachment.conflict.is_none());
     let vni = attachment.vni;
     broadcast
         .chain(attachment.listens_to())
-        .map(move |address| Place { vni, address })
+        .map(move |address| OverlayAddress { vni, address })
 }
 
-fn places(vni: Vni) -> RangeInclusive<Place> {
-    let place = |address| Place { vni, address };
+fn places(vni: Vni) -> RangeInclusive<OverlayAddress> {
+    let place = |address| OverlayAddress { vni, address };
     place(IpAddr::from([0_u8; 4]))..=place(IpAddr::from([u8::MAX; 16]))
 }
 
-fn key(group: Place, list: List, position: u32) -> ListenerKey {
+fn key(group: OverlayAddress, list: List, position: u32) -> ListenerKey {
     ListenerKey {
         group,
         list,
@@ -162,7 +162,7 @@ fn key(group: Place, list: List, position: u32) -> ListenerKey {
 
 /// The entries of a list with these listeners. Those that `table` has within the limit keep their positions.
 fn arrange(
-    (group, list): (Place, List),
+    (group, list): (OverlayAddress, List),
     wanted: &BTreeSet<u32>,
     limit: u32,
     table: &Table,
@@ -197,7 +197,7 @@ mod tests {
 
     /// The list of at most three after each of these sets of listeners.
     fn lists(steps: &[&[u32]]) -> Vec<Vec<u32>> {
-        let group = Place {
+        let group = OverlayAddress {
             vni: Vni::LEAST,
             address: BROADCAST,
         };

@@ -7,8 +7,8 @@ use std::{
 
 use overlay_model::{
     Attachment, BackendEntry, BackendId, EndpointEntry, FIRST_LOCAL_NUMBER, InterfaceEntry,
-    NamespaceEntry, Place, PortEntry, PortKey, PublishedPort, RingSpan, TransitPools,
-    switch::Station,
+    NamespaceEntry, OverlayAddress, PortEntry, PortKey, PublishedPort, RingSpan, TransitPools,
+    switch::LocalMac,
 };
 
 use crate::control::{Row, Tables, tables::range_rows};
@@ -48,14 +48,14 @@ pub fn endpoint_rows(attachment: &Attachment) -> impl Iterator<Item = Row> + '_ 
     };
     attachment.addresses().map(move |address| {
         let vni = attachment.vni;
-        Row::Endpoint(Place { vni, address }, entry)
+        Row::Endpoint(OverlayAddress { vni, address }, entry)
     })
 }
 
 /// How frames for the container's Ethernet address reach it.
 pub fn station_row(attachment: &Attachment) -> Row {
     let (vni, mac) = (attachment.vni, attachment.mac);
-    Row::Station(Station { vni, mac }, attachment.host_ifindex)
+    Row::LocalMac(LocalMac { vni, mac }, attachment.host_ifindex)
 }
 
 /// The transit addresses of the container.
@@ -66,7 +66,7 @@ pub fn transit_rows(
     attachment.addresses().filter_map(move |address| {
         let vni = attachment.vni;
         let transit = pools.address_for(address, attachment.transit)?;
-        Some(Row::Transit(transit, Place { vni, address }))
+        Some(Row::Transit(transit, OverlayAddress { vni, address }))
     })
 }
 
@@ -148,7 +148,7 @@ fn backends(attachment: &Attachment) -> impl Iterator<Item = Row> + '_ {
     attachment.addresses().map(|address| {
         let vni = attachment.vni;
         let entry = BackendEntry {
-            place: Place { vni, address },
+            place: OverlayAddress { vni, address },
             peer: None,
             next: None,
             service: service_number(attachment),

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use overlay_common::network::GATEWAY_MAC;
-use overlay_model::{EndpointEntry, InterfaceEntry, MacAddress, Place, Vni};
+use overlay_model::{EndpointEntry, InterfaceEntry, MacAddress, OverlayAddress, Vni};
 
 use crate::control::Row;
 
@@ -70,7 +70,7 @@ impl ProbeEndpoint {
         };
         [
             Row::Interface(self.ifindex, interface),
-            Row::Endpoint(Place { vni, address }, endpoint),
+            Row::Endpoint(OverlayAddress { vni, address }, endpoint),
         ]
     }
 }

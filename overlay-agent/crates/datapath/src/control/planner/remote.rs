@@ -9,8 +9,8 @@ use std::{
 use ipnet::IpNet;
 use overlay_common::policy::{INTERNET, class_of};
 use overlay_model::{
-    ClusterNetwork, Desired, Encap, Exact, NetworkEntry, Node, PeerDevice, PeerEntry, PeerId,
-    Place, RouteEntry, UnderlayRoute, Vni, Xdp, is_link_local,
+    ClusterNetwork, Desired, Encap, Exact, NetworkEntry, Node, OverlayAddress, PeerDevice,
+    PeerEntry, PeerId, RouteEntry, UnderlayRoute, Vni, Xdp, is_link_local,
 };
 
 use super::probes;
@@ -32,7 +32,7 @@ pub struct Facts<'a> {
     /// What the cluster wants.
     pub desired: &'a Desired,
     /// Single addresses whose block's route is wrong or incomplete for them.
-    pub exact: &'a BTreeMap<Place, Exact>,
+    pub exact: &'a BTreeMap<OverlayAddress, Exact>,
     pub encap: Encap,
     /// The numbers of the other nodes, by underlay address.
     pub numbers: &'a BTreeMap<IpAddr, PeerId>,
@@ -169,7 +169,7 @@ fn networks(facts: Facts<'_>) -> BTreeMap<Vni, NetworkEntry> {
 }
 
 /// Single addresses of the other nodes.
-fn routes(facts: Facts<'_>) -> BTreeMap<Place, RouteEntry> {
+fn routes(facts: Facts<'_>) -> BTreeMap<OverlayAddress, RouteEntry> {
     let routes = facts.exact.iter().filter_map(|(place, exact)| {
         let entry = route_entry(facts.numbers, exact)?;
         Some((*place, entry))

@@ -9,8 +9,8 @@ use std::{
 };
 
 use overlay_model::{
-    Attachment, Balance, Balanced, Claim, ClusterService, ClusterView, NodeId, Place, PublishMode,
-    PublishedPort, ServiceChange, ServiceId, Task, TaskState, Vni, policy,
+    Attachment, Balance, Balanced, Claim, ClusterService, ClusterView, NodeId, OverlayAddress,
+    PublishMode, PublishedPort, ServiceChange, ServiceId, Task, TaskState, Vni, policy,
 };
 
 use super::{
@@ -26,7 +26,7 @@ pub(super) struct Services {
     /// Where tasks of other nodes are, by service.
     others: TaskAddresses,
     /// Tasks of this node.
-    own: BTreeMap<Place, OwnTask>,
+    own: BTreeMap<OverlayAddress, OwnTask>,
     /// Where they are, by service.
     own_places: TaskAddresses,
     /// The services that this node balances, by the other nodes that have their tasks.
@@ -41,18 +41,18 @@ pub(super) struct Services {
 
 /// The addresses of tasks, by service.
 #[derive(Clone, Debug, Default)]
-struct TaskAddresses(BTreeMap<ServiceId, BTreeSet<Place>>);
+struct TaskAddresses(BTreeMap<ServiceId, BTreeSet<OverlayAddress>>);
 
 impl TaskAddresses {
-    fn of(&self, service: ServiceId) -> impl Iterator<Item = &Place> {
+    fn of(&self, service: ServiceId) -> impl Iterator<Item = &OverlayAddress> {
         self.0.get(&service).into_iter().flatten()
     }
 
-    fn insert(&mut self, service: ServiceId, place: Place) {
+    fn insert(&mut self, service: ServiceId, place: OverlayAddress) {
         self.0.entry(service).or_default().insert(place);
     }
 
-    fn remove(&mut self, service: ServiceId, place: Place) {
+    fn remove(&mut self, service: ServiceId, place: OverlayAddress) {
         let places = self.0.entry(service).or_default();
         places.remove(&place);
         if places.is_empty() {
@@ -92,7 +92,7 @@ impl OwnTask {
 
 impl Cluster {
     /// Takes over the task of this node at an address; `None`: there is none.
-    pub fn set_own_task(&mut self, place: Place, task: Option<OwnTask>) {
+    pub fn set_own_task(&mut self, place: OverlayAddress, task: Option<OwnTask>) {
         let services = &mut self.services;
         if services.own.get(&place) == task.as_ref() {
             return;
@@ -222,7 +222,7 @@ impl Cluster {
             tasks: BTreeMap::new(),
         };
         let own = self.services.own_of(id);
-        let local: BTreeMap<Place, Task> = own
+        let local: BTreeMap<OverlayAddress, Task> = own
             .map(|(place, task)| {
                 let is_open = takes_new(place.vni, task.state);
                 (*place, task.seen(is_open))
@@ -252,7 +252,7 @@ impl Cluster {
             let local = local.iter().map(|(place, task)| (*place, *task));
             let tasks = local.chain(others);
             let tasks = tasks.filter(|(place, _)| has_vip(place.vni) || is_published(place.vni));
-            tasks.collect::<BTreeMap<Place, Task>>()
+            tasks.collect::<BTreeMap<OverlayAddress, Task>>()
         };
         let mut tasks = all(Standing::Up);
         // A node that may be failing is better than none.
@@ -288,11 +288,11 @@ impl Cluster {
     }
 
     /// Virtual addresses of networks that exist here.
-    fn vips(&self, service: &ClusterService) -> BTreeSet<Place> {
+    fn vips(&self, service: &ClusterService) -> BTreeSet<OverlayAddress> {
         let networks = service.networks.iter();
         let here = networks.filter(|(vni, _)| self.present.contains(vni));
         let places = here.flat_map(|(vni, addresses)| {
-            let place = |address: &_| Place {
+            let place = |address: &_| OverlayAddress {
                 vni: *vni,
                 address: *address,
             };
@@ -343,7 +343,7 @@ impl Cluster {
     /// It only gets new flows if its node's standing is `worst` or better.
     fn remote_task(
         &self,
-        place: Place,
+        place: OverlayAddress,
         worst: Standing,
         takes_new: impl Fn(Vni, TaskState) -> bool,
     ) -> Option<Task> {
@@ -411,7 +411,11 @@ impl Cluster {
     }
 
     /// Marks the services that a new winner of an address concerns. Called before the claims change.
-    pub(super) fn touch_claimed(&mut self, place: Place, winner: Option<&(NodeId, Claim)>) {
+    pub(super) fn touch_claimed(
+        &mut self,
+        place: OverlayAddress,
+        winner: Option<&(NodeId, Claim)>,
+    ) {
         let before = self.claimant(place);
         let before = before.map(|(node, claim)| (node, claim.task, instance(&claim.endpoint)));
         let after = winner.map(|(node, claim)| (*node, claim.task, instance(&claim.endpoint)));
@@ -433,7 +437,7 @@ impl Cluster {
 }
 
 impl Services {
-    fn own_of(&self, id: ServiceId) -> impl Iterator<Item = (&Place, &OwnTask)> {
+    fn own_of(&self, id: ServiceId) -> impl Iterator<Item = (&OverlayAddress, &OwnTask)> {
         self.own_places
             .of(id)
             .filter_map(|place| self.own.get_key_value(place))
@@ -456,8 +460,8 @@ impl OwnTask {
 }
 
 /// Closes the tasks of other nodes in each network and family in which a task of this node is open. Their flows continue.
-fn prefer_local(tasks: &mut BTreeMap<Place, Task>) {
-    let group = |place: &Place| (place.vni, place.address.is_ipv4());
+fn prefer_local(tasks: &mut BTreeMap<OverlayAddress, Task>) {
+    let group = |place: &OverlayAddress| (place.vni, place.address.is_ipv4());
     let local = tasks
         .iter()
         .filter(|(_, task)| task.node.is_none() && task.is_open);

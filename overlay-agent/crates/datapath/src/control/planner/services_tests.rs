@@ -5,8 +5,8 @@ use std::{
 };
 
 use overlay_model::{
-    Balanced, Claim, ClusterNetwork, ClusterService, ClusterView, NodeId, Place, PublishMode,
-    ServiceChange, ServiceId, TaskState, Vni,
+    Balanced, Claim, ClusterNetwork, ClusterService, ClusterView, NodeId, OverlayAddress,
+    PublishMode, ServiceChange, ServiceId, TaskState, Vni,
 };
 
 use super::{
@@ -22,8 +22,8 @@ fn node(number: u8) -> NodeId {
     NodeId::from_random(number.into())
 }
 
-fn place(network: u32, last: u8) -> Place {
-    Place {
+fn place(network: u32, last: u8) -> OverlayAddress {
+    OverlayAddress {
         vni: vni(network),
         address: IpAddr::from([10, u8::try_from(network).unwrap(), 0, last]),
     }
@@ -66,11 +66,17 @@ fn cluster(view: ClusterView) -> Cluster {
     cluster
 }
 
-fn task(place: Place, service: u128, state: TaskState) -> Claim {
+fn task(place: OverlayAddress, service: u128, state: TaskState) -> Claim {
     claim(place.vni, place.address, Some((id(service), state)))
 }
 
-fn announce(cluster: &mut Cluster, place: Place, from: u8, service: u128, state: TaskState) {
+fn announce(
+    cluster: &mut Cluster,
+    place: OverlayAddress,
+    from: u8,
+    service: u128,
+    state: TaskState,
+) {
     cluster.claim(place, Some((node(from), task(place, service, state))));
 }
 
@@ -261,7 +267,7 @@ fn a_network_that_a_service_leaves_keeps_its_address_for_what_was_begun() {
     let service = service_of(&mut moved, 1);
     service.networks = BTreeMap::from([(vni(2), vec![IpAddr::from([10, 2, 1, 1])])]);
     let vip = place(1, 1);
-    let vip = Place {
+    let vip = OverlayAddress {
         address: IpAddr::from([10, 1, 1, 1]),
         ..vip
     };
@@ -406,7 +412,7 @@ fn with_balance_local_tasks_of_other_nodes_are_open_only_while_none_here_is() {
         ("client", TaskState::Running, true),
     ] {
         let mut cluster = with_balance(balance);
-        let other_family = Place {
+        let other_family = OverlayAddress {
             vni: vni(1),
             address: "fd00::9".parse().unwrap(),
         };

@@ -5,8 +5,8 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    ClusterNetwork, Desired, Encap, Exact, HostPolicy, MacAddress, Network, Node, PeerId, Place,
-    UnderlayRoute, Vni, Xdp,
+    ClusterNetwork, Desired, Encap, Exact, HostPolicy, MacAddress, Network, Node, OverlayAddress,
+    PeerId, UnderlayRoute, Vni, Xdp,
 };
 
 use super::*;
@@ -51,8 +51,8 @@ fn three_nodes() -> Desired {
     }
 }
 
-fn place(address: &str) -> Place {
-    Place {
+fn place(address: &str) -> OverlayAddress {
+    OverlayAddress {
         vni: blue(),
         address: ip(address),
     }
@@ -74,7 +74,7 @@ fn way(ifindex: u32, next_hop: &str, mtu: u32, is_ethernet: bool) -> UnderlayRou
 
 struct Scene {
     desired: Desired,
-    exact: BTreeMap<Place, Exact>,
+    exact: BTreeMap<OverlayAddress, Exact>,
     numbers: BTreeMap<IpAddr, PeerId>,
     underlay_routes: BTreeMap<IpAddr, UnderlayRoute>,
     own_device: Option<UnderlayDevice>,

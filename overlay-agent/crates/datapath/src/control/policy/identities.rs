@@ -7,7 +7,7 @@ use std::{
 };
 
 use overlay_model::{
-    Claim, ClusterService, Place, ServiceId, Vni,
+    Claim, ClusterService, OverlayAddress, ServiceId, Vni,
     policy::{Names, Origin, ServicePolicy},
 };
 
@@ -15,7 +15,7 @@ use overlay_model::{
 #[derive(Debug, Default)]
 pub struct IdentityChanges {
     pub services: Vec<(ServiceId, Option<Arc<ClusterService>>)>,
-    pub claims: Vec<(Place, Option<Claimed>)>,
+    pub claims: Vec<(OverlayAddress, Option<Claimed>)>,
 }
 
 impl IdentityChanges {
@@ -45,29 +45,29 @@ impl From<&Claim> for Claimed {
 #[derive(Debug, Eq, PartialEq)]
 struct Service {
     policy: ServicePolicy,
-    vips: Vec<Place>,
+    vips: Vec<OverlayAddress>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Identities {
-    local: BTreeMap<Place, Option<Names>>,
-    remote: BTreeMap<Place, Claimed>,
+    local: BTreeMap<OverlayAddress, Option<Names>>,
+    remote: BTreeMap<OverlayAddress, Claimed>,
     /// The tasks among them.
-    tasks: BTreeMap<ServiceId, BTreeSet<Place>>,
+    tasks: BTreeMap<ServiceId, BTreeSet<OverlayAddress>>,
     services: BTreeMap<ServiceId, Service>,
-    vips: BTreeMap<Place, ServiceId>,
+    vips: BTreeMap<OverlayAddress, ServiceId>,
 }
 
 impl Identities {
-    pub(super) fn set_local(&mut self, place: Place, names: Option<Names>) {
+    pub(super) fn set_local(&mut self, place: OverlayAddress, names: Option<Names>) {
         self.local.insert(place, names);
     }
 
-    pub(super) fn remove_local(&mut self, place: Place) {
+    pub(super) fn remove_local(&mut self, place: OverlayAddress) {
         self.local.remove(&place);
     }
 
-    pub(super) fn set_claim(&mut self, place: Place, claimed: Option<Claimed>) {
+    pub(super) fn set_claim(&mut self, place: OverlayAddress, claimed: Option<Claimed>) {
         if let Some(service) = self.remote.remove(&place).and_then(|it| it.service)
             && let Some(tasks) = self.tasks.get_mut(&service)
             && tasks.remove(&place)
@@ -87,11 +87,13 @@ impl Identities {
         &mut self,
         id: ServiceId,
         service: Option<&ClusterService>,
-    ) -> Option<Vec<Place>> {
+    ) -> Option<Vec<OverlayAddress>> {
         let service = service.map(|service| {
             let networks = service.networks.iter();
-            let vips = networks
-                .flat_map(|(&vni, all)| all.iter().map(move |&address| Place { vni, address }));
+            let vips = networks.flat_map(|(&vni, all)| {
+                all.iter()
+                    .map(move |&address| OverlayAddress { vni, address })
+            });
             Service {
                 policy: service.into(),
                 vips: vips.collect(),
@@ -123,12 +125,12 @@ impl Identities {
     }
 
     /// The service of a virtual address, or of another node's task.
-    pub(super) fn service_at(&self, place: Place) -> Option<&ServicePolicy> {
+    pub(super) fn service_at(&self, place: OverlayAddress) -> Option<&ServicePolicy> {
         let of_task = || self.remote.get(&place)?.service;
         self.service(self.vips.get(&place).copied().or_else(of_task)?)
     }
 
-    pub(super) fn names(&self, place: Place) -> Option<Names> {
+    pub(super) fn names(&self, place: OverlayAddress) -> Option<Names> {
         if let Some(names) = self.local.get(&place) {
             return names.clone();
         }
@@ -142,7 +144,7 @@ impl Identities {
         Names::of(&claimed.name, service, &claimed.origin)
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = Place> {
+    pub(super) fn all(&self) -> impl Iterator<Item = OverlayAddress> {
         self.local
             .keys()
             .chain(self.remote.keys())
@@ -150,14 +152,19 @@ impl Identities {
             .copied()
     }
 
-    pub(super) fn places(&self, vni: Vni) -> Vec<Place> {
+    pub(super) fn places(&self, vni: Vni) -> Vec<OverlayAddress> {
         let places = places_in(&self.local, vni).chain(places_in(&self.remote, vni));
         places.chain(places_in(&self.vips, vni)).collect()
     }
 }
 
-pub(super) fn places_in<T>(all: &BTreeMap<Place, T>, vni: Vni) -> impl Iterator<Item = Place> {
+pub(super) fn places_in<T>(
+    all: &BTreeMap<OverlayAddress, T>,
+    vni: Vni,
+) -> impl Iterator<Item = OverlayAddress> {
     let address = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-    let from_there = all.range(Place { vni, address }..).map(|(place, _)| *place);
+    let from_there = all
+        .range(OverlayAddress { vni, address }..)
+        .map(|(place, _)| *place);
     from_there.take_while(move |place| place.vni == vni)
 }

@@ -12,7 +12,8 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    Attachment, BridgePortEntry, ClusterNetwork, IdentityEntry, Place, PolicyEntry, ServiceId, Vni,
+    Attachment, BridgePortEntry, ClusterNetwork, IdentityEntry, OverlayAddress, PolicyEntry,
+    ServiceId, Vni,
     policy::{Direction, Names, ServicePolicy, targets},
     rule::{Peer, Rule},
 };
@@ -52,10 +53,10 @@ pub struct Policies {
     bridge_ports: BTreeMap<u32, (u32, u64)>,
     identities: Identities,
     /// What the previous agent has written, until the gossip has told this one.
-    inherited: BTreeMap<Place, IdentityEntry>,
+    inherited: BTreeMap<OverlayAddress, IdentityEntry>,
     /// For the flow log, which outlives endpoints.
     remembered: BTreeMap<u64, Names>,
-    last_at: BTreeMap<Place, u64>,
+    last_at: BTreeMap<OverlayAddress, u64>,
 }
 
 impl Policies {
@@ -69,11 +70,11 @@ impl Policies {
     }
 
     /// The service of a virtual address, or of another node's task.
-    pub fn service_at(&self, place: Place) -> Option<&ServicePolicy> {
+    pub fn service_at(&self, place: OverlayAddress) -> Option<&ServicePolicy> {
         self.identities.service_at(place)
     }
 
-    pub fn names(&self, place: Place) -> Option<Names> {
+    pub fn names(&self, place: OverlayAddress) -> Option<Names> {
         self.identities.names(place)
     }
 
@@ -88,7 +89,7 @@ impl Policies {
     }
 
     /// Who has had an address last.
-    pub fn last_at(&self, place: Place) -> Option<&Names> {
+    pub fn last_at(&self, place: OverlayAddress) -> Option<&Names> {
         self.called(*self.last_at.get(&place)?)
     }
 
@@ -118,7 +119,10 @@ impl Policies {
         }
         self.set_bridge_port(endpoint);
         let (vni, names) = (endpoint.vni, endpoint.names());
-        for place in endpoint.addresses().map(|address| Place { vni, address }) {
+        for place in endpoint
+            .addresses()
+            .map(|address| OverlayAddress { vni, address })
+        {
             self.identities.set_local(place, names.clone());
             self.plan_identity(place);
         }
@@ -194,7 +198,10 @@ impl Policies {
     pub(super) fn remove_endpoint(&mut self, endpoint: &Attachment) {
         self.set_policy(endpoint.host_ifindex, None);
         let vni = endpoint.vni;
-        for place in endpoint.addresses().map(|address| Place { vni, address }) {
+        for place in endpoint
+            .addresses()
+            .map(|address| OverlayAddress { vni, address })
+        {
             self.inherited.remove(&place);
             self.identities.remove_local(place);
             self.plan_identity(place);
@@ -207,7 +214,7 @@ impl Policies {
     }
 
     pub(super) fn forget_inherited(&mut self, except: &BTreeSet<(Vni, IpNet)>) {
-        let is_kept = |place: &Place| {
+        let is_kept = |place: &OverlayAddress| {
             let mut around = successors(Some(IpNet::from(place.address)), IpNet::supernet);
             around.any(|block| except.contains(&(place.vni, block)))
         };
@@ -301,7 +308,7 @@ impl Policies {
         }
     }
 
-    fn plan_identity(&mut self, place: Place) {
+    fn plan_identity(&mut self, place: OverlayAddress) {
         let entry = self.networks.contains_key(&place.vni).then(|| {
             let Some(names) = self.identities.names(place) else {
                 return self.inherited.get(&place).copied();
@@ -314,7 +321,7 @@ impl Policies {
         self.want(Key::Identity(place), row);
     }
 
-    fn remember(&mut self, place: Place, name: u64, names: Names) {
+    fn remember(&mut self, place: OverlayAddress, name: u64, names: Names) {
         let in_use = &self.wanted.identities;
         if self.remembered.len().max(self.last_at.len()) > in_use.len() + MAX_REMEMBERED {
             self.last_at.retain(|place, _| in_use.contains_key(place));

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use overlay_model::{Attachment, Desired, Exact, Node, Place};
+use overlay_model::{Attachment, Desired, Exact, Node, OverlayAddress};
 
 use super::{Change, Datapath, OperationError, Plumbing, Reconciler, Underlay, planner, policies};
 use crate::control::{
@@ -20,7 +20,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     pub fn apply_desired<'a>(
         &mut self,
         desired: Arc<Desired>,
-        exact: Arc<BTreeMap<Place, Exact>>,
+        exact: Arc<BTreeMap<OverlayAddress, Exact>>,
         attachments: impl IntoIterator<Item = &'a Attachment> + Clone,
     ) -> Result<usize, OperationError> {
         let has_same_nodes =
@@ -68,7 +68,10 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     /// Applies changes of single addresses that moved, came or went, without checking any other; returns how many
     /// entries were written. A failure leaves the rest to the next audit.
-    pub fn reroute(&mut self, moved: &[(Place, Option<Exact>)]) -> Result<usize, OperationError> {
+    pub fn reroute(
+        &mut self,
+        moved: &[(OverlayAddress, Option<Exact>)],
+    ) -> Result<usize, OperationError> {
         let mut writes = Vec::with_capacity(moved.len());
         let known = Arc::make_mut(&mut self.exact);
         for (place, exact) in moved {

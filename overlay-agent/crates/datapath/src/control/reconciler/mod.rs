@@ -26,8 +26,8 @@ use std::{
 pub use captures::Captures;
 use ipnet::IpNet;
 use overlay_model::{
-    Attachment, Desired, DirectPath, Encap, Exact, Forwarded, NamespaceEntry, PeerId, Place,
-    PortKey, TransitPools, UnderlayRoute, chain,
+    Attachment, Desired, DirectPath, Encap, Exact, Forwarded, NamespaceEntry, OverlayAddress,
+    PeerId, PortKey, TransitPools, UnderlayRoute, chain,
 };
 pub use policies::OpenConnections;
 pub use services::{BackendCleanup, Ended};
@@ -58,7 +58,7 @@ pub struct Reconciler<D, U, P> {
     plumbing: P,
     desired: Arc<Desired>,
     /// Single addresses whose block's route is wrong or incomplete for them.
-    exact: Arc<BTreeMap<Place, Exact>>,
+    exact: Arc<BTreeMap<OverlayAddress, Exact>>,
     encap: Encap,
     numbers: BTreeMap<IpAddr, PeerId>,
     underlay_routes: BTreeMap<IpAddr, UnderlayRoute>,
@@ -185,7 +185,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     /// The location of a single address that no block of its node covers, or only incompletely.
-    pub fn exact(&self, place: Place) -> Option<Exact> {
+    pub fn exact(&self, place: OverlayAddress) -> Option<Exact> {
         self.exact.get(&place).copied()
     }
 

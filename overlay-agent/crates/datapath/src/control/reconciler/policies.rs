@@ -4,7 +4,9 @@
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use ipnet::IpNet;
-use overlay_model::{Attachment, Desired, InterfaceEntry, Network, Place, ServiceId, Vni, policy};
+use overlay_model::{
+    Attachment, Desired, InterfaceEntry, Network, OverlayAddress, ServiceId, Vni, policy,
+};
 
 use super::{
     Change, Datapath, Hook, Key, OperationError, OperationErrorKind, Plumbing, Program, Reconciler,
@@ -203,7 +205,9 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             let vni = entry.vni;
             self.put(self.with_way(interface))?;
             for address in entry.ipv4.into_iter().chain(entry.ipv6) {
-                if let Some(endpoint) = self.stored(&Key::Endpoint(Place { vni, address }))? {
+                if let Some(endpoint) =
+                    self.stored(&Key::Endpoint(OverlayAddress { vni, address }))?
+                {
                     self.put(self.with_way(endpoint))?;
                 }
             }

@@ -21,8 +21,8 @@ use super::{
     rotate_token,
 };
 use crate::{
+    member::{Access, questions::Question},
     problems::Problem,
-    swarm::{Access, questions::Question},
 };
 
 /// How long nodes get to learn a key, and to agree on the xfrm states that follow from it.

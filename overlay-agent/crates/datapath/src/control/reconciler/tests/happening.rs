@@ -3,7 +3,7 @@
 use std::{net::IpAddr, rc::Rc, sync::Arc};
 
 use overlay_model::{
-    Encap, Exact, HostPolicy, MacAddress, PeerId, Place, RouteEntry, UnderlayRoute, Xdp,
+    Encap, Exact, HostPolicy, MacAddress, OverlayAddress, PeerId, RouteEntry, UnderlayRoute, Xdp,
 };
 use proptest::prelude::*;
 
@@ -138,7 +138,7 @@ impl World {
                 lost.for_each(|key| state.steal(key));
             }
             Sabotage::AddEntry(last) => {
-                let place = Place {
+                let place = OverlayAddress {
                     vni: vni(9),
                     address: IpAddr::from([10, 9, 0, *last]),
                 };
@@ -217,8 +217,8 @@ impl World {
 }
 
 /// An address outside of all blocks.
-fn moving(last: u8) -> Place {
-    Place {
+fn moving(last: u8) -> OverlayAddress {
+    OverlayAddress {
         vni: vni(7),
         address: IpAddr::from([10, 1, 201, last]),
     }
@@ -257,7 +257,7 @@ pub(super) fn spoil(row: &mut Row) {
         | Row::Ports(..)
         | Row::PeerDevice(..)
         | Row::Transit(..)
-        | Row::Station(..)
+        | Row::LocalMac(..)
         | Row::Client(..)
         | Row::Lan(..)
         | Row::OwnRange(..) => {}

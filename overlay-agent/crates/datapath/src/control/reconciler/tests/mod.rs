@@ -10,7 +10,7 @@ use std::{
 };
 
 use overlay_model::{
-    Balanced, BridgePort, Place, Protocol, PublishMode, PublishedPort, ServiceId, Task,
+    Balanced, BridgePort, OverlayAddress, Protocol, PublishMode, PublishedPort, ServiceId, Task,
 };
 use proptest::prelude::*;
 
@@ -89,7 +89,7 @@ fn every_repair_is_counted_once_and_named() {
     };
     {
         let mut state = world.datapath.state.borrow_mut();
-        let route = Place {
+        let route = OverlayAddress {
             vni: vni(7),
             address: IpAddr::from([10, 1, 201, 5]),
         };
@@ -188,7 +188,7 @@ fn a_bridge_port_passes_from_one_endpoint_to_another_and_goes_with_the_last() {
 fn a_full_table_holds_up_nobody_else() {
     let mut world = World::new(desired(&[(1, true)], None));
     world.sync().unwrap();
-    let place = |last| Place {
+    let place = |last| OverlayAddress {
         vni: vni(7),
         address: IpAddr::from([10, 1, 200, last]),
     };

@@ -1,0 +1,279 @@
+//! Which rules of ours the table `filter` of iptables needs, and where. Pure.
+//!
+//! They are known by their text: some versions of nft cannot read their own listing of a rule with `-m comment`. None is in
+//! `DOCKER-USER`: many of the administrator's rules there end with `RETURN`, and ufw-docker flushes it.
+
+use std::collections::BTreeMap;
+
+use crate::host_network::gateway::NEAR;
+
+pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
+/// Our own chains.
+pub(crate) const OWN_CHAIN: &str = "OVERLAY-FORWARD";
+pub(super) const OWN_ISOLATION: &str = "OVERLAY-ISOLATION";
+pub(super) const OWN_KNOWN: &str = "OVERLAY-CT";
+
+/// Of the rules of 0.4.0.
+pub(super) const FORMER_ENDING: &str = "-m comment --comment overlay -j ACCEPT";
+
+/// Up to Docker 28, the first chain sends packets from each bridge to the second, which drops those for any other bridge.
+pub(super) const ISOLATION: [&str; 2] = ["DOCKER-ISOLATION-STAGE-1", "DOCKER-ISOLATION-STAGE-2"];
+
+/// The beginnings of targets that refuse what nothing before them has accepted: plain ones and ufw's.
+const ENDS: [&str; 4] = ["DROP", "REJECT", "ufw-after-", "ufw6-after-"];
+const FIREWALLD_ENDS: [&str; 2] = ["FORWARD_ZONES", "FORWARD_POLICIES"];
+
+/// The chains that matter, each with its rules as arguments; `None` if it does not exist.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(super) struct Chains {
+    pub(super) forward: Vec<String>,
+    /// Whether the policy of `FORWARD` is `DROP`.
+    pub(super) drops: bool,
+    pub(super) user: Option<Vec<String>>,
+    pub(super) isolation: Option<Vec<String>>,
+    /// Whether the second chain of [`ISOLATION`] exists. The first start of Docker 29 after Docker 26 removes only that one.
+    pub(super) has_second_stage: bool,
+    pub(super) own: BTreeMap<&'static str, Vec<String>>,
+}
+
+impl Chains {
+    pub(super) fn without_ours(&self) -> Self {
+        let mut theirs = Self {
+            own: BTreeMap::new(),
+            ..self.clone()
+        };
+        for rules in [&mut theirs.forward]
+            .into_iter()
+            .chain(&mut theirs.isolation)
+        {
+            rules.retain(|rule| !is_ours(rule));
+        }
+        theirs
+    }
+
+    pub(super) fn with_ours(&self, has_docker_run: bool) -> Self {
+        let mut wanted = self.without_ours();
+        let has_both_stages = self.isolation.is_some() && self.has_second_stage;
+        let end = wanted
+            .end()
+            .filter(|_| !self.is_administrators(has_docker_run));
+        if let Some(place) = wanted.behind_docker().or(end) {
+            wanted.forward.splice(place..place, jumps(OWN_CHAIN));
+            if wanted.forward[..place]
+                .last()
+                .is_some_and(|it| it == "-j DOCKER-FORWARD")
+            {
+                // Docker's chains have let the first packet of such a connection pass, and would cost each further one a tenth.
+                wanted
+                    .forward
+                    .splice(place - 1..place - 1, jumps(OWN_KNOWN));
+                let known = "-m conntrack --ctstatus CONFIRMED -j ACCEPT";
+                wanted.own.insert(OWN_KNOWN, vec![known.to_owned()]);
+            }
+            // Docker flushes the first chain when it starts. This keeps unpublished ports closed until the agent follows.
+            let isolated = has_both_stages.then(|| format!("-j {}", ISOLATION[1]));
+            wanted.own.insert(
+                OWN_CHAIN,
+                isolated
+                    .into_iter()
+                    .chain(["-j ACCEPT".to_owned()])
+                    .collect(),
+            );
+        }
+        // Bans are loaded at the boot, but only dockerd adds the jump to them.
+        if wanted.user.is_some() && !wanted.forward.contains(&format!("-j {DOCKER_USER}")) {
+            wanted.forward.splice(0..0, jumps(DOCKER_USER));
+        }
+        if has_both_stages && let Some(rules) = &mut wanted.isolation {
+            let end = rules.iter().position(|rule| rule == "-j RETURN");
+            rules.insert(end.unwrap_or(rules.len()), isolation());
+            // Published ports stay open at the host's addresses, where Docker's own containers reach them through its proxy.
+            // Two rules, because nft would list a negated match without the negation.
+            let published = "-m conntrack --ctstate DNAT -j RETURN".to_owned();
+            wanted.own.insert(
+                OWN_ISOLATION,
+                vec![published, format!("-j {}", ISOLATION[1])],
+            );
+        }
+        wanted
+    }
+
+    /// Where the administrator has to add rules: `FORWARD` refuses the gateway in a direction, and the agent leaves it so.
+    pub(super) fn closed_at(&self, has_docker_run: bool) -> Option<usize> {
+        let is_left = self.behind_docker().is_none() && self.is_administrators(has_docker_run);
+        self.end()
+            .filter(|_| is_left && !(self.admits("-i") && self.admits("-o")))
+    }
+
+    /// For a chain without Docker's rules: whether Docker keeps out of it, as with `"iptables": false`, or others' rules say what
+    /// of the gateway may pass.
+    fn is_administrators(&self, has_docker_run: bool) -> bool {
+        let is_firewalld = self
+            .forward
+            .iter()
+            .any(|rule| always(rule, &FIREWALLD_ENDS));
+        has_docker_run && !is_firewalld || self.admits("-i") || self.admits("-o")
+    }
+
+    fn admits(&self, side: &str) -> bool {
+        let gateway = format!("{side} {NEAR} ");
+        (self.forward.iter())
+            .any(|it| it.contains(&gateway) && it.ends_with("-j ACCEPT") && !is_ours(it))
+    }
+
+    /// The place in `FORWARD` behind Docker's last jump.
+    pub(super) fn behind_docker(&self) -> Option<usize> {
+        let is_dockers = |rule: &String| rule.contains("-j DOCKER") && !is_ours(rule);
+        Some(self.forward.iter().rposition(is_dockers)? + 1)
+    }
+
+    /// The place at which `FORWARD` refuses the rest.
+    fn end(&self) -> Option<usize> {
+        let is_end = |rule: &String| always(rule, &ENDS) || always(rule, &FIREWALLD_ENDS);
+        let end = self.forward.iter().position(is_end);
+        end.or(self.drops.then_some(self.forward.len()))
+    }
+
+    /// The commands of `iptables-restore --noflush` that lead to `wanted`, which differs only in our rules.
+    pub(super) fn changes(&self, wanted: &Self) -> Vec<String> {
+        let mut commands = Vec::new();
+        for (chain, rules) in &wanted.own {
+            if self.own.get(chain) != Some(rules) {
+                commands.push(format!(":{chain} - [0:0]"));
+                commands.extend(rules.iter().map(|rule| format!("-A {chain} {rule}")));
+            }
+        }
+        commands.extend(moves("FORWARD", &self.forward, &wanted.forward));
+        if let (Some(present), Some(wanted)) = (&self.isolation, &wanted.isolation) {
+            commands.extend(moves(ISOLATION[0], present, wanted));
+        }
+        for chain in self.own.keys().filter(|it| !wanted.own.contains_key(*it)) {
+            commands.extend([format!("-F {chain}"), format!("-X {chain}")]);
+        }
+        commands
+    }
+}
+
+fn moves(chain: &str, present: &[String], wanted: &[String]) -> Vec<String> {
+    if present == wanted {
+        return Vec::new();
+    }
+    let deleted = present.iter().filter(|rule| is_ours(rule));
+    let inserted = wanted.iter().zip(1..).filter(|(rule, _)| is_ours(rule));
+    deleted
+        .map(|rule| format!("-D {chain} {rule}"))
+        .chain(inserted.map(|(rule, number)| format!("-I {chain} {number} {rule}")))
+        .collect()
+}
+
+/// Whether a rule sends all packets to a target with one of these beginnings.
+fn always(rule: &str, targets: &[&str]) -> bool {
+    let target = rule.strip_prefix("-j ").unwrap_or_default();
+    targets.iter().any(|it| target.starts_with(it))
+}
+
+pub(super) fn jumps(target: &str) -> [String; 2] {
+    ["-i", "-o"].map(|side| format!("{side} {NEAR} -j {target}"))
+}
+
+fn isolation() -> String {
+    format!("-i {NEAR} -j {OWN_ISOLATION}")
+}
+
+fn is_ours(rule: &String) -> bool {
+    rule.contains(NEAR)
+        && ([OWN_CHAIN, OWN_KNOWN, DOCKER_USER]
+            .iter()
+            .any(|it| jumps(it).contains(rule))
+            || *rule == isolation()
+            || is_former(rule))
+}
+
+/// Whether 0.4.0 has written a rule.
+pub(super) fn is_former(rule: &str) -> bool {
+    rule.contains(NEAR) && rule.ends_with(FORMER_ENDING)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BAN: &str = "-s 192.0.2.9/32 -j DROP";
+
+    fn chains(rules: &[&str], drops: bool) -> Chains {
+        Chains {
+            forward: rules.iter().map(ToString::to_string).collect(),
+            drops,
+            ..Chains::default()
+        }
+    }
+
+    fn place(rules: &[&str], drops: bool, has_docker_run: bool) -> Option<usize> {
+        let present = chains(rules, drops);
+        let wanted = present.with_ours(has_docker_run);
+        assert_eq!(wanted.with_ours(has_docker_run), wanted);
+        assert_eq!(wanted.without_ours(), present);
+        wanted.forward.iter().position(is_ours)
+    }
+
+    #[test]
+    fn without_docker_our_rules_follow_the_bans_and_precede_what_drops_all() {
+        let ufw = ["-j ufw-before-forward", "-j ufw-after-forward"];
+        let reject = "-j REJECT --reject-with icmp-host-prohibited";
+
+        assert_eq!(place(&[BAN], false, false), None);
+        assert_eq!(place(&[BAN, "-j BLOCKED"], true, false), Some(2));
+        assert_eq!(place(&ufw, true, false), Some(1));
+        assert_eq!(place(&[BAN, reject], false, false), Some(1));
+        assert_eq!(place(&["-i ovgw -p tcp -j ACCEPT"], true, false), None);
+    }
+
+    #[test]
+    fn beside_docker_they_follow_its_last_jump_or_are_left_out() {
+        let rules = |last| ["-j DOCKER-USER", BAN, last, "-j DROP"];
+        assert_eq!(place(&rules("-o docker0 -j DOCKER"), false, true), Some(3));
+        let of_28 = rules("-j DOCKER-FORWARD");
+        assert_eq!(place(&of_28, false, true), Some(2));
+        let wanted = chains(&of_28, false).with_ours(true).forward;
+        assert_eq!(
+            [&wanted[2..4], &wanted[5..7]],
+            [jumps(OWN_KNOWN), jumps(OWN_CHAIN)]
+        );
+        assert_eq!(place(&["-i docker0 -j ACCEPT"], true, true), None);
+        assert_eq!(place(&["-j FORWARD_ZONES"], false, true), Some(0));
+    }
+
+    #[test]
+    fn no_rule_names_a_chain_of_dockers_that_is_missing() {
+        for present in 0..8 {
+            let [has_user, has_first, has_second_stage] = [1, 2, 4].map(|bit| present & bit != 0);
+            let present = Chains {
+                user: has_user.then(Vec::new),
+                isolation: has_first.then(Vec::new),
+                has_second_stage,
+                ..chains(&["-j DOCKER-FORWARD"], true)
+            };
+
+            let commands = present.changes(&present.with_ours(true)).join("\n");
+
+            assert!(commands.contains("-A OVERLAY-FORWARD -j ACCEPT"));
+            assert_eq!(commands.contains(DOCKER_USER), has_user);
+            for chain in ISOLATION {
+                assert_eq!(commands.contains(chain), has_first && has_second_stage);
+            }
+        }
+    }
+
+    #[test]
+    fn bans_come_first_until_docker_jumps_to_them() {
+        let mut present = chains(&["-j ufw-before-forward"], true);
+        present.user = Some(Vec::new());
+
+        let mut booting = present.with_ours(false);
+
+        assert_eq!(booting.forward[..2], jumps(DOCKER_USER));
+        booting.forward.insert(0, "-j DOCKER-USER".to_owned());
+        let started = booting.with_ours(true).forward;
+        assert_eq!((started.len(), &started[1..3]), (4, &jumps(OWN_CHAIN)[..]));
+    }
+}

@@ -1,0 +1,288 @@
+//! The text of the chains, without the lists of published ports. Pure.
+//!
+//! The host forwards between the gateway and the outside, as for a bridge of Docker's: it masquerades containers, and translates the
+//! destination of clients. That of the routing mesh is the front address. Before such a packet enters the gateway, it gets its original
+//! destination back, for the programs.
+//!
+//! All of the host's own packets pass the base chains that are no NAT chains, so those only have cheap tests. The name
+//! of an interface is not one of them.
+
+use std::{collections::BTreeSet, fmt::Display, net::IpAddr};
+
+use ipnet::IpNet;
+use overlay_datapath::bpf::{gateway_address, marks::REASSEMBLE, mesh_source};
+use overlay_model::TransitPools;
+
+use super::{DockerRules, alias, masquerade};
+use crate::host_network::{
+    docker_gateway::NAME as BRIDGE,
+    gateway::{DNS_ADDRESSES, NEAR, front, host_address},
+};
+
+/// Priorities before and behind those of other programs' forward and postrouting chains.
+pub(super) const FIRST: i32 = -500;
+const LAST: i32 = 500;
+
+/// Matches for the host's own packets, and for all others.
+const OWN: &str = "meta iif 0";
+pub(super) const RECEIVED: &str = "meta iif != 0";
+
+/// The priority of a packet for a container's gateway, as a class of traffic control.
+const FOR_GATEWAY: &str = "6f77:20";
+
+/// NAT skips these packets.
+pub(super) const WITHOUT_NAT: &str = "ct state invalid,untracked";
+
+/// Packets of containers on any bridge, whose source the host has replaced with its own address.
+const MASQUERADED_GUEST: &str = "meta iifkind \"bridge\" ct direction original ct status snat";
+
+/// A chain: its name, its hook if it is a base chain, and its rules.
+pub(super) type Chain = (&'static str, Option<String>, Vec<String>);
+
+/// The name of a table's family, which is also the keyword of its header.
+pub(super) fn family(is_v4: bool) -> &'static str {
+    if is_v4 { "ip" } else { "ip6" }
+}
+
+pub(super) fn hook(kind: &str, hook: &str, priority: i32) -> String {
+    format!("type {kind} hook {hook} priority {priority}; policy accept;")
+}
+
+/// An anonymous set or map, which must not be empty.
+pub(super) fn set(elements: impl IntoIterator<Item = impl Display>) -> String {
+    let elements: Vec<String> = elements.into_iter().map(|it| it.to_string()).collect();
+    format!("{{ {} }}", elements.join(", "))
+}
+
+/// The match for packets from these interfaces, if there are any. nft cannot quote all names.
+pub(super) fn from_any<'a>(names: impl IntoIterator<Item = &'a String>) -> Option<String> {
+    let names = names.into_iter().filter(|name| !name.contains('"'));
+    let names: Vec<String> = names.map(|name| format!("\"{name}\"")).collect();
+    (!names.is_empty()).then(|| format!("iifname {}", set(names)))
+}
+
+/// What the rules of one family are made from.
+pub(super) struct Table {
+    pub(super) pool: IpNet,
+    pub(super) pools: TransitPools,
+    /// The node's underlay address.
+    pub(super) this: IpAddr,
+    pub(super) vxlan_port: u16,
+    pub(super) gossip_port: Option<u16>,
+    /// False if all containers have Docker's gateway. Their packets are then spared two base chains.
+    pub(super) has_egress: bool,
+}
+
+impl Table {
+    /// Running hosts are compared with a hash of this text, so any change to it rewrites their tables.
+    pub(super) fn chains(&self) -> Vec<Chain> {
+        let mut chains = [
+            self.arriving(),
+            self.translating(),
+            self.forwarding(),
+            self.masquerading(),
+        ]
+        .concat();
+        if self.is_v4() && self.pools.need_alias() {
+            chains.extend(alias::chains(self.pool));
+        }
+        chains
+    }
+
+    pub(super) fn is_v4(&self) -> bool {
+        self.pool.addr().is_ipv4()
+    }
+
+    /// The family's keyword and the front address.
+    pub(super) fn words(&self) -> (&'static str, IpAddr) {
+        (family(self.is_v4()), front(self.pools, self.is_v4()))
+    }
+
+    /// The agent's UDP ports. Beside Docker's swarm, gossip has the next port.
+    pub(super) fn own_ports(&self) -> BTreeSet<u16> {
+        self.gossip_port
+            .into_iter()
+            .flat_map(|port| [port, port.saturating_add(1)])
+            .chain([self.vxlan_port])
+            .collect()
+    }
+
+    /// The addresses behind the gateway, and `others`.
+    fn inside(&self, others: &[IpAddr]) -> String {
+        let singles = others.iter().copied().chain([self.words().1]);
+        let singles = singles.filter(|it| !self.pool.contains(it));
+        set(singles.map(IpNet::from).chain([self.pool]))
+    }
+
+    fn mesh_source(&self) -> IpAddr {
+        mesh_source(&self.this.into(), self.is_v4()).into()
+    }
+
+    /// The first packets of connections. Docker's chains come later, and may have the same ports.
+    fn translating(&self) -> Vec<Chain> {
+        let ((ip, front), is_v4) = (self.words(), self.is_v4());
+        let (dns, gateway) = (
+            DNS_ADDRESSES[usize::from(!is_v4)],
+            gateway_address(is_v4).into(),
+        );
+        let containers = vec![
+            format!("{ip} daddr {} drop", self.inside(&[])),
+            format!("udp dport {} drop", self.vxlan_port),
+            "fib daddr type != unicast fib daddr type { broadcast, anycast, multicast } drop"
+                .to_owned(),
+        ];
+        let routable = if is_v4 {
+            "ip daddr != 127.0.0.0/8"
+        } else {
+            "ip6 saddr != fe80::/10"
+        };
+        let local = "fib daddr type local goto published";
+        let clients = vec![
+            format!("iifname \"{NEAR}\" goto containers"),
+            format!("{ip} daddr {} drop", self.inside(&[dns, gateway])),
+            format!("{ip} saddr {} drop", self.inside(&[gateway])),
+            format!("{routable} {ip} saddr != {} {local}", self.mesh_source()),
+        ];
+        let own = if is_v4 {
+            vec![format!("ip daddr != {dns} {local}")]
+        } else {
+            // The socket programs replace `::1` by the front address.
+            vec![
+                format!("ip6 daddr != {{ ::1, {dns} }} {local}"),
+                format!("ip6 daddr {front} goto published"),
+            ]
+        };
+        vec![
+            ("containers", None, containers),
+            ("clients", Some(hook("nat", "prerouting", -110)), clients),
+            ("own_clients", Some(hook("nat", "output", -110)), own),
+        ]
+    }
+
+    /// The chains around `raw` and connection tracking. Where a container sends to its gateway, others' rules see the host's address
+    /// on Docker's bridge. Only connection tracking sees the gateway's, and so gives it to the replies.
+    fn arriving(&self) -> Vec<Chain> {
+        let (ip, front) = self.words();
+        let gateway = IpAddr::from(gateway_address(self.is_v4()));
+        let host = host_address(self.pools, self.is_v4());
+        let chain =
+            |name, kind, priority, rules| (name, Some(hook(kind, "prerouting", priority)), rules);
+        // The programs only borrow the kernel's reassembly: the datagram is for a virtual IP, or on the direct path.
+        let mut first = vec![format!("meta mark {REASSEMBLE:#x} dup to {front} drop")];
+        let mut chains = Vec::new();
+        if self.pools.docker_host == Some(host) && self.has_egress {
+            let shown = format!("ip daddr {gateway} iifname \"{NEAR}\"");
+            first.push(format!(
+                "{shown} meta priority set {FOR_GATEWAY} ip daddr set {host}"
+            ));
+            let before =
+                format!("ip daddr {host} meta priority {FOR_GATEWAY} ip daddr set {gateway}");
+            let behind = format!("{shown} ct direction original ip daddr set {host}");
+            chains.push(chain("before_tracking", "filter", -201, vec![before]));
+            chains.push(chain("behind_tracking", "filter", -199, vec![behind]));
+        }
+        if host != gateway {
+            // Behind Docker's chains, so that containers reach its ports at their gateway, too.
+            let rule = format!("ct original {ip} daddr {gateway} dnat to {host}");
+            chains.push(chain("to_host", "nat", 99, vec![rule]));
+        }
+        chains.push(chain("before_raw", "filter", -310, first));
+        chains
+    }
+
+    /// The chains for all packets that leave.
+    fn forwarding(&self) -> Vec<Chain> {
+        let (ip, front) = self.words();
+        // A port is the cheaper test, so it comes before the protocol.
+        let vxlan = |port| {
+            format!(
+                "th {port} {} meta l4proto udp {MASQUERADED_GUEST} drop",
+                self.vxlan_port
+            )
+        };
+        // If the route is missing, packets for containers must not leave elsewhere.
+        let inward = vec![
+            format!("oifname \"{NEAR}\" goto to_gateway"),
+            "drop".to_owned(),
+        ];
+        let last = vec![
+            format!("{ip} daddr {} goto inward", self.inside(&[])),
+            format!("{WITHOUT_NAT} iifname \"{NEAR}\" meta mark != {REASSEMBLE:#x} drop"),
+            // Peers would take these packets for this node's VXLAN.
+            vxlan("dport"),
+            // The same holds for the replies to these, which a container on another node could send from its published port.
+            vxlan("sport"),
+        ];
+        let mut destination = vec![
+            format!("ct direction original {ip} daddr set ct original {ip} daddr accept"),
+            // A task has sent to a client that connection tracking had forgotten, and was masqueraded.
+            format!("{ip} daddr set ct reply {ip} daddr"),
+        ];
+        if !self.is_v4() {
+            destination.insert(
+                0,
+                format!("ct original ip6 daddr {front} ip6 daddr set ::1 accept"),
+            );
+        }
+        vec![
+            ("true_destination", None, destination),
+            ("inward", None, inward),
+            ("leaving", Some(hook("filter", "postrouting", LAST)), last),
+        ]
+    }
+
+    /// The first NAT chain that translates a connection decides. So the administrator's rules, whose usual priority is 100,
+    /// come first, except where they would hide a client from its task, or leave a container one of the agent's ports.
+    fn masquerading(&self) -> Vec<Chain> {
+        let (ip, front) = self.words();
+        let own_ports = self.own_ports();
+        let host = host_address(self.pools, self.is_v4());
+        // Docker only hides the host's loopback addresses.
+        let hidden = if self.pools.docker_host == Some(host) {
+            "ip saddr 127.0.0.0/8"
+        } else {
+            "ct status dnat"
+        };
+        let inward = format!("oifname \"{NEAR}\"");
+        let first = vec![
+            format!("{OWN} {ip} daddr {front} snat to {}", self.mesh_source()),
+            format!("{OWN} {inward} {hidden} snat to {host}"),
+            format!("{RECEIVED} {ip} daddr {front} jump as_node"),
+            format!("{inward} snat to {ip} saddr"),
+            format!("iifname \"{NEAR}\" jump to_strangers"),
+            format!("udp sport {} iifname \"{NEAR}\" goto hide", set(&own_ports)),
+            format!(
+                "udp sport {} iifname \"{BRIDGE}\" oifname != \"{BRIDGE}\" goto hide",
+                set(&own_ports)
+            ),
+        ];
+        vec![
+            ("hide", None, masquerade::rules(&own_ports)),
+            ("before_snat", Some(hook("nat", "postrouting", 99)), first),
+        ]
+    }
+
+    /// The containers on Docker's bridges that get the node's address at its published ports, like the host's own processes. Ours on
+    /// Docker's gateway need it for `from=`, and because their addresses repeat on every node. Docker's nftables backend would drop
+    /// the replies to the others.
+    pub(super) fn as_node(&self, docker: &DockerRules, has_docker_gateway: bool) -> Chain {
+        let mut bridges = docker.sealed.clone();
+        bridges
+            .extend((has_docker_gateway && !docker.has_nic_on_gateway).then(|| BRIDGE.to_owned()));
+        let rule = from_any(&bridges).map(|from| format!("{from} snat to {}", self.mesh_source()));
+        ("as_node", None, Vec::from_iter(rule))
+    }
+
+    /// Masquerades what nobody else has. If Docker does it, the administrator's exceptions hold; but it leaves out its own bridge, on
+    /// which nobody would find a transit address.
+    pub(super) fn outside(&self, docker: &DockerRules) -> Chain {
+        let bridge = docker
+            .masqueraded
+            .filter(|subnet| subnet.contains(&self.pool));
+        let rest = bridge
+            .map(|subnet| format!("ip daddr {subnet} "))
+            .unwrap_or_default();
+        let rules = vec![format!("iifname \"{NEAR}\" {rest}goto hide")];
+        ("outside", Some(hook("nat", "postrouting", 199)), rules)
+    }
+}

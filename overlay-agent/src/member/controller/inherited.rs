@@ -1,0 +1,82 @@
+//! How long this node relies on the previous agent's record of other nodes' endpoints and tasks. Open connections need it
+//! until their node has announced them again, which it cannot do while its own agent is down.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::pending,
+    time::Duration,
+};
+
+use overlay_gossip::NodeState;
+use overlay_model::{ClusterView, NodeId};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
+
+use crate::owner::Awaited;
+
+/// Time within which a node that answers has announced its endpoints.
+const ANNOUNCED_WITHIN: Duration = Duration::from_secs(10);
+
+pub(in crate::member) type States = watch::Receiver<BTreeMap<NodeId, NodeState>>;
+
+pub(super) struct Inherited {
+    states: States,
+    /// `None` when nothing is left.
+    due: Option<Instant>,
+    /// The nodes that had not answered at the last review; `None` before the first.
+    silent: Option<BTreeSet<NodeId>>,
+    /// Nodes whose hosts are down.
+    failed: BTreeSet<NodeId>,
+}
+
+impl Inherited {
+    pub(super) fn new(states: States) -> Self {
+        Self {
+            states,
+            due: Some(Instant::now() + ANNOUNCED_WITHIN),
+            silent: None,
+            failed: BTreeSet::new(),
+        }
+    }
+
+    pub(super) async fn until_due(&self) {
+        match self.due {
+            Some(due) => sleep_until(due).await,
+            None => pending().await,
+        }
+    }
+
+    pub(super) fn set_failed(&mut self, failed: &BTreeSet<NodeId>) {
+        if self
+            .silent
+            .as_ref()
+            .is_some_and(|silent| !silent.is_disjoint(failed))
+        {
+            self.due = Some(Instant::now());
+        }
+        self.failed.clone_from(failed);
+    }
+
+    /// What stays until the next review.
+    pub(super) fn review(&mut self, view: &ClusterView, this: NodeId) -> Awaited {
+        let states = self.states.borrow();
+        let is_silent = |node: &NodeId| states.get(node).is_none_or(|it| *it == NodeState::Failed);
+        let others = view.members.keys().copied();
+        let others = others.filter(|node| *node != this && !self.failed.contains(node));
+        // One that has only just returned gets its time, too.
+        let kept: BTreeSet<NodeId> = match &self.silent {
+            Some(silent) => others.filter(|node| silent.contains(node)).collect(),
+            None => others.filter(is_silent).collect(),
+        };
+        self.silent = Some(kept.iter().copied().filter(is_silent).collect());
+        self.due = (!kept.is_empty()).then(|| Instant::now() + ANNOUNCED_WITHIN);
+        let members = view.members.values().filter(|it| kept.contains(&it.id));
+        let leases = view.leases.iter().filter(|it| kept.contains(&it.node));
+        Awaited {
+            nodes: members.map(|it| it.data_path).collect(),
+            blocks: leases.map(|it| (it.vni, it.block)).collect(),
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! Asks other nodes about their policies, flows, probes, health checks, findings and explanations. Older releases do not answer.
+//!
+//! Questions and answers travel over the gossip, whose datagrams are small and may be lost. So an answer comes in parts,
+//! and the asking node repeats its question with the number of the first part that it lacks.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use overlay_api::{
+    ApiError,
+    types::{Check, Explain, Explanation},
+};
+use overlay_cluster::server::COMMANDS;
+use overlay_gossip::{GossipHandle, UserMessage};
+use overlay_model::{ClusterView, NodeId, OverlayAddress, Role};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::{
+    sync::{Semaphore, mpsc, watch},
+    time::{Instant, sleep, timeout},
+};
+use tracing::debug;
+
+use super::{Plane, deferred::Deferred, flow_log, paths::Probes, policies, task_failures};
+
+/// The first bytes of these messages. The encryption's begin with 1, and 0.3.0 has used 16.
+const QUESTION: u8 = 17;
+const PART: u8 = 18;
+
+/// Bytes of an answer in one datagram.
+const PART_LENGTH: usize = 1000;
+/// Parts that are sent for one question.
+const WINDOW: u16 = 8;
+/// So that all their parts fit into the queue of messages.
+const NODES_AT_ONCE: usize = 6;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+/// Questions in a row without a new part, after which a node counts as silent.
+const ATTEMPTS: u32 = 5;
+/// Time between two questions to a node that is at work.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long an answer is kept for the rest of its parts.
+const KEPT_FOR: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Question {
+    /// The generation of commands that the node knows.
+    Generation,
+    /// The policy of its endpoint with this address.
+    Subject(OverlayAddress),
+    Flows,
+    /// Why the health checks of its tasks fail.
+    TaskFailures,
+    /// It sends the asking node probes, and says which.
+    StartProbes {
+        is_measuring: bool,
+    },
+    /// Which of these probes have arrived.
+    ReceivedProbes(Vec<u64>),
+    /// What its `doctor` finds for the request with this number, once that is known. Only for managers.
+    Findings(u64),
+    /// The same for its `explain`.
+    Explanation(u64, Explain),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Asking {
+    id: u64,
+    first: u16,
+    question: Question,
+}
+
+#[derive(Debug, Eq, PartialEq)]
+struct Part {
+    id: u64,
+    index: u16,
+    count: u16,
+    bytes: Vec<u8>,
+}
+
+impl Part {
+    fn encoded(&self) -> Vec<u8> {
+        let (index, count) = (self.index.to_be_bytes(), self.count.to_be_bytes());
+        [
+            &[PART][..],
+            &self.id.to_be_bytes(),
+            &index,
+            &count,
+            &self.bytes,
+        ]
+        .concat()
+    }
+
+    fn decoded(message: &[u8]) -> Option<Self> {
+        let (id, rest) = message.strip_prefix(&[PART])?.split_first_chunk()?;
+        let (index, rest) = rest.split_first_chunk()?;
+        let (count, bytes) = rest.split_first_chunk()?;
+        Some(Self {
+            id: u64::from_be_bytes(*id),
+            index: u16::from_be_bytes(*index),
+            count: u16::from_be_bytes(*count),
+            bytes: bytes.to_vec(),
+        })
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Questions {
+    gossip: GossipHandle,
+    open: Mutex<BTreeMap<(NodeId, u64), mpsc::Sender<Part>>>,
+    turns: Semaphore,
+    pub(crate) diagnoses: Arc<Deferred<(), Vec<Check>>>,
+    pub(crate) explanations: Arc<Deferred<Explain, Result<Explanation, ApiError>>>,
+    pub(super) probes: Probes,
+}
+
+impl Questions {
+    pub(super) fn new(gossip: GossipHandle, probes: Probes) -> Self {
+        Self {
+            gossip,
+            probes,
+            open: Mutex::default(),
+            turns: Semaphore::new(NODES_AT_ONCE),
+            diagnoses: Deferred::new(),
+            explanations: Deferred::new(),
+        }
+    }
+
+    /// `None` if the node does not answer.
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        question: Question,
+    ) -> Option<T> {
+        let _turn = self.turns.acquire().await.ok()?;
+        let (id, (sender, mut parts)) = (rand::random(), mpsc::channel(WINDOW.into()));
+        {
+            let mut open = self.open.lock();
+            open.retain(|_, sender| !sender.is_closed());
+            open.insert((node, id), sender);
+        }
+        let (mut answer, mut next, mut attempts) = (Vec::new(), 0_u16, 0);
+        while attempts < ATTEMPTS {
+            attempts += 1;
+            let first = next;
+            let mut message = vec![QUESTION];
+            serde_json::to_writer(
+                &mut message,
+                &Asking {
+                    id,
+                    first,
+                    question: question.clone(),
+                },
+            )
+            .ok()?;
+            self.gossip.say(node, message).await.ok()?;
+            while next - first < WINDOW
+                && let Ok(Some(part)) = timeout(RETRY_INTERVAL, parts.recv()).await
+            {
+                if part.index == next && part.index < part.count {
+                    answer.extend(part.bytes);
+                    (next, attempts) = (next + 1, 0);
+                    if next == part.count {
+                        return serde_json::from_slice(&answer).ok();
+                    }
+                }
+            }
+        }
+        None
+    }
+
+    /// The same for a question whose answer is [deferred](Deferred). It has no time limit.
+    pub(crate) async fn ask_until_done<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        question: Question,
+    ) -> Option<T> {
+        loop {
+            match self.ask::<Option<T>>(node, question.clone()).await? {
+                Some(answer) => return Some(answer),
+                None => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Takes a message if it is a part of an answer, or passes it to [`answer`] if it is a question.
+    pub(super) fn take(&self, (from, message): UserMessage, asked: &mpsc::Sender<UserMessage>) {
+        let is_queued = if let Some(part) = Part::decoded(&message) {
+            let sender = self.open.lock().get(&(from, part.id)).cloned();
+            sender.is_some_and(|sender| sender.try_send(part).is_ok())
+        } else {
+            message.first() == Some(&QUESTION) && asked.try_send((from, message)).is_ok()
+        };
+        if !is_queued {
+            debug!(%from, "ignoring a late, excess or unknown message");
+        }
+    }
+}
+
+/// Answers the questions of other nodes. Exits when the sender is dropped.
+pub(super) async fn answer(
+    mut asked: mpsc::Receiver<UserMessage>,
+    questions: Arc<Questions>,
+    plane: Arc<Plane>,
+    view: watch::Receiver<Arc<ClusterView>>,
+) {
+    let gossip = &questions.gossip;
+    // The latest long answer for each node.
+    let mut kept: BTreeMap<NodeId, (u64, Instant, Vec<u8>)> = BTreeMap::new();
+    while let Some((from, message)) = asked.recv().await {
+        let Some(Ok(Asking {
+            id,
+            first,
+            question,
+        })) = message.get(1..).map(serde_json::from_slice)
+        else {
+            continue;
+        };
+        kept.retain(|_, (_, at, _)| at.elapsed() < KEPT_FOR);
+        let view = view.borrow().clone();
+        let short;
+        let bytes = match kept.get(&from) {
+            Some((known, _, bytes)) if *known == id => bytes,
+            _ if first > 0 => continue,
+            _ => match written(&questions, &plane, &view, (from, question)).await {
+                None => continue,
+                Some(bytes) if bytes.len() <= PART_LENGTH => {
+                    short = bytes;
+                    &short
+                }
+                Some(bytes) => {
+                    &kept
+                        .entry(from)
+                        .insert_entry((id, Instant::now(), bytes))
+                        .into_mut()
+                        .2
+                }
+            },
+        };
+        let Ok(count) = u16::try_from(bytes.len().div_ceil(PART_LENGTH)) else {
+            continue;
+        };
+        let parts = (0..count).zip(bytes.chunks(PART_LENGTH));
+        for (index, bytes) in parts.skip(first.into()).take(WINDOW.into()) {
+            let bytes = bytes.to_vec();
+            let part = Part {
+                id,
+                index,
+                count,
+                bytes,
+            };
+            if gossip.say(from, part.encoded()).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// The answer as JSON.
+async fn written(
+    questions: &Questions,
+    plane: &Plane,
+    view: &ClusterView,
+    (from, question): (NodeId, Question),
+) -> Option<Vec<u8>> {
+    let shared = &plane.shared;
+    let is_from_manager = view
+        .members
+        .get(&from)
+        .is_some_and(|it| it.role == Role::Manager);
+    let written = match question {
+        Question::Generation => serde_json::to_vec(&COMMANDS),
+        Question::Subject(at) => serde_json::to_vec(&policies::subject_at(shared, at)),
+        Question::Flows => serde_json::to_vec(&flow_log::of_node(plane).await.ok()?),
+        Question::TaskFailures => {
+            serde_json::to_vec(&task_failures::shortened(shared.task_states.failures()))
+        }
+        Question::StartProbes { is_measuring } => {
+            let to = view.members.get(&from)?;
+            serde_json::to_vec(&questions.probes.send(view, to, is_measuring))
+        }
+        Question::ReceivedProbes(numbers) => {
+            serde_json::to_vec(&questions.probes.arrived(&numbers)?)
+        }
+        Question::Findings(_) | Question::Explanation(..) if !is_from_manager => return None,
+        Question::Findings(number) => {
+            serde_json::to_vec(&questions.diagnoses.poll((from, number), ()))
+        }
+        Question::Explanation(number, call) => {
+            serde_json::to_vec(&questions.explanations.poll((from, number), call))
+        }
+    };
+    written.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_is_read_again_unless_its_header_is_cut() {
+        let part = Part {
+            id: u64::MAX,
+            index: 2,
+            count: 300,
+            bytes: b"text".to_vec(),
+        };
+
+        let message = part.encoded();
+
+        assert!((0..13).all(|length| Part::decoded(&message[..length]).is_none()));
+        assert_eq!(Part::decoded(&message), Some(part));
+    }
+}
