@@ -133,17 +133,11 @@ fn a_manager_explains_for_a_worker_and_names_what_stops_a_connection() {
     expect(&swarm[2], "near shop_db.1", false, "is on this node");
     expect(manager, "nobody far", false, "nobody not found");
 
-    let rules = "table inet cut { chain out { type filter hook egress device eth0 priority 0; udp dport 4789 drop; }; }";
-    swarm[1]
-        .namespace()
-        .exec("nft", &[&rules.replace("inet", "netdev")])
-        .expect("rules");
-    assert!(
-        !swarm[2]
-            .findings(&[])
-            .expect("a test of the paths")
-            .is_empty()
-    );
+    let rules = "table netdev cut { chain in { type filter hook ingress device to-b priority 0; udp dport 4789 drop; }; }";
+    let switch = swarm.underlay().switch().expect("a switch");
+    switch.exec("nft", &[rules]).expect("rules");
+    let is_noticed = swarm[2].doctor_fails_with("is blocked from b to c");
+    assert!(is_noticed.expect("a test of the paths"));
     for way in ["far shop_db:80", "far near", "near far"] {
         expect(&swarm[2], way, false, "VXLAN (port 4789/udp) is blocked");
     }

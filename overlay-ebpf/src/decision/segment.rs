@@ -11,7 +11,7 @@ const GSO_PAYLOAD: u32 = (64 << 10) - 321;
 const TIMESTAMPS: u32 = 12;
 
 /// Segments shrink by at most one part in this many.
-const MOST_LOSS: u32 = 60;
+const MAX_LOSS: u32 = 60;
 
 /// The MSS to announce instead, if a slightly smaller one splits such a write evenly.
 #[inline(always)]
@@ -21,7 +21,7 @@ pub fn even_mss(announced: u16) -> Option<u16> {
     let smaller = GSO_PAYLOAD / (count + 1);
     let is_even = |size: u32, count: u32| (2 * count + 1) * size >= WRITE;
     let is_better = !is_even(size, count) && is_even(smaller, count + 1);
-    (is_better && (size - smaller) * MOST_LOSS <= size).then_some((smaller + TIMESTAMPS) as u16)
+    (is_better && (size - smaller) * MAX_LOSS <= size).then_some((smaller + TIMESTAMPS) as u16)
 }
 
 #[cfg(test)]

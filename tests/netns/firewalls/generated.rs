@@ -29,7 +29,7 @@ const OBJECTS: &str = "
     set web { type inet_service; elements = { 80, 443, 8080 }; }
     set pairs { type ifname . inet_service; elements = { \"eth0\" . 80, \"ovgw\" . 443 }; }
     map ports { type inet_service : verdict; elements = { 80 : accept, 443 : drop }; }
-    map devices { type ifname : verdict; elements = { \"ovgw\" : accept, \"eth0\" : accept }; }
+    map interfaces { type ifname : verdict; elements = { \"ovgw\" : accept, \"eth0\" : accept }; }
     chain refuse { counter drop; }
     chain admit { tcp dport { 80, 443 } accept; }";
 
@@ -78,7 +78,7 @@ const INTRICATE: [&str; 16] = [
 
 const MAPS: [&str; 5] = [
     "tcp dport vmap @ports",
-    "iifname vmap @devices",
+    "iifname vmap @interfaces",
     "ct state vmap { established : accept, invalid : drop }",
     "iifname vmap { \"ovgw\" : accept, \"eth0\" : jump admit }",
     "iifname . meta l4proto vmap { \"eth0\" . tcp : drop }",
