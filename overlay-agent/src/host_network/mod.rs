@@ -59,7 +59,7 @@ use overlay_api::types::EndpointState;
 use overlay_datapath::{
     bpf,
     control::{
-        Action, Gateway, OperationError, OperationErrorKind, Plumbing, Repair, TakenPort,
+        Action, Gateway, HostNetwork, OperationError, OperationErrorKind, Repair, TakenPort,
         planner::probes::ProbeEndpoint,
     },
 };
@@ -87,7 +87,7 @@ const HOST_DIGITS: usize = 12;
 
 /// Creates devices over netlink.
 #[derive(Debug)]
-pub(crate) struct KernelPlumbing {
+pub(crate) struct KernelHostNetwork {
     socket: Socket,
     uses_netkit: bool,
     tunnel: Tunnel,
@@ -95,7 +95,7 @@ pub(crate) struct KernelPlumbing {
     gateway: HostGateway,
 }
 
-impl KernelPlumbing {
+impl KernelHostNetwork {
     /// Works in the calling thread's network namespace, for the agent with this run directory.
     pub(crate) fn open(port: u16, run_dir: &Path) -> Result<Self, netlink::Error> {
         let tunnel = Tunnel {
@@ -260,7 +260,7 @@ impl KernelPlumbing {
     }
 }
 
-impl KernelPlumbing {
+impl KernelHostNetwork {
     /// Creates an interface pair with an unconfigured container end in `namespace`. Leaves nothing behind on failure.
     pub(crate) fn create_pair(
         &mut self,
@@ -347,7 +347,7 @@ impl KernelPlumbing {
     }
 }
 
-impl Plumbing for KernelPlumbing {
+impl HostNetwork for KernelHostNetwork {
     fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, OperationError> {
         self.reserved.hold(key).map_err(|error| {
             let kind = match &error {

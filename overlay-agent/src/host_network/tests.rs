@@ -12,8 +12,8 @@ fn namespace() -> Namespace {
     Namespace::create().expect("creating a network namespace requires root")
 }
 
-fn plumbing_in(host: &Namespace, port: u16) -> KernelPlumbing {
-    let open = || KernelPlumbing::open(port, Path::new(RUN_DIR));
+fn host_network_in(host: &Namespace, port: u16) -> KernelHostNetwork {
+    let open = || KernelHostNetwork::open(port, Path::new(RUN_DIR));
     host.run(open).unwrap().unwrap()
 }
 
@@ -40,7 +40,7 @@ fn config() -> InterfaceConfig {
 
 /// Creates a pair with its container end in `container`, and configures it.
 fn create(
-    host_network: &mut KernelPlumbing,
+    host_network: &mut KernelHostNetwork,
     host: &Namespace,
     container: &Namespace,
     spec: &PairSpec,
@@ -60,7 +60,7 @@ fn create(
 fn an_interface_is_ready_for_use_wherever_it_was_made() {
     for is_moved in [false, true] {
         let (host, container) = (namespace(), namespace());
-        let mut host_network = plumbing_in(&host, 4789);
+        let mut host_network = host_network_in(&host, 4789);
         let first = if is_moved { &host } else { &container };
 
         let created = host.run(|| {
@@ -76,7 +76,7 @@ fn an_interface_is_ready_for_use_wherever_it_was_made() {
     }
 }
 
-fn assert_ready(host_network: &mut KernelPlumbing, container: &Namespace, pair: &Pair) {
+fn assert_ready(host_network: &mut KernelHostNetwork, container: &Namespace, pair: &Pair) {
     assert_eq!(pair.interface, "eth0");
     assert_eq!(pair.namespace, container.id());
     let mut inside = Socket::open_in(container).unwrap();
@@ -120,7 +120,7 @@ fn assert_ready(host_network: &mut KernelPlumbing, container: &Namespace, pair: 
 #[ignore = "needs root"]
 fn the_next_free_name_is_taken() {
     let (host, container) = (namespace(), namespace());
-    let mut host_network = plumbing_in(&host, 4789);
+    let mut host_network = host_network_in(&host, 4789);
     let second = PairSpec {
         host_interface: host_interface("ffffffffffffffff"),
         ..spec()
@@ -141,7 +141,7 @@ fn the_next_free_name_is_taken() {
 #[ignore = "needs root"]
 fn replies_stay_on_their_interface_when_the_default_route_leaves_it() {
     let (host, container) = (namespace(), namespace());
-    let mut host_network = plumbing_in(&host, 4789);
+    let mut host_network = host_network_in(&host, 4789);
     create(&mut host_network, &host, &container, &spec(), &config());
     let mut inside = Socket::open_in(&container).unwrap();
     let [eth0, other] = ["eth0", "lo"].map(|name| inside.link_by_name(name).unwrap().ifindex);
@@ -164,7 +164,7 @@ fn replies_stay_on_their_interface_when_the_default_route_leaves_it() {
 #[ignore = "needs root"]
 fn a_route_for_replies_is_none_for_new_connections() {
     let (host, container) = (namespace(), namespace());
-    let mut host_network = plumbing_in(&host, 4789);
+    let mut host_network = host_network_in(&host, 4789);
     let internal = InterfaceConfig {
         via: Vec::new(),
         reply_routes: config().via,
@@ -187,12 +187,12 @@ fn a_route_for_replies_is_none_for_new_connections() {
 #[ignore = "needs root"]
 fn an_interface_is_removed_once_and_never_another_one() {
     let (host, container) = (namespace(), namespace());
-    let mut host_network = plumbing_in(&host, 4789);
+    let mut host_network = host_network_in(&host, 4789);
     let created = create(&mut host_network, &host, &container, &spec(), &config());
     let mut remove = |ifindex| {
         host_network
             .remove(&created.host_interface, ifindex)
-            .unwrap()
+            .unwrap();
     };
 
     remove(created.host_ifindex + 1);
@@ -213,7 +213,7 @@ fn an_interface_is_removed_once_and_never_another_one() {
 #[ignore = "needs root"]
 fn more_pairs_than_a_bridge_has_ports_get_headroom() {
     let (host, container) = (namespace(), namespace());
-    let mut host_network = plumbing_in(&host, 4789);
+    let mut host_network = host_network_in(&host, 4789);
     let socket = &mut host_network.socket;
     headroom::ensure(socket);
 
@@ -242,7 +242,7 @@ fn more_pairs_than_a_bridge_has_ports_get_headroom() {
 #[ignore = "needs root"]
 fn the_tunnel_is_created_once_and_restored_with_its_index() {
     let host = namespace();
-    let mut host_network = plumbing_in(&host, 4789);
+    let mut host_network = host_network_in(&host, 4789);
 
     let outcomes = host.run(|| {
         let created = host_network.tunnel().unwrap();
@@ -269,7 +269,7 @@ fn the_tunnel_is_created_once_and_restored_with_its_index() {
 #[ignore = "needs root"]
 fn a_port_that_another_has_is_refused_by_name() {
     let host = namespace();
-    let mut host_network = plumbing_in(&host, 4789);
+    let mut host_network = host_network_in(&host, 4789);
     let settings = VxlanSettings {
         vni: 7,
         is_external: false,
@@ -312,7 +312,7 @@ fn a_port_that_another_has_is_refused_by_name() {
 #[ignore = "needs root"]
 fn devices_of_others_are_left_alone() {
     let (host, elsewhere) = (namespace(), namespace());
-    let mut host_network = plumbing_in(&host, 4789);
+    let mut host_network = host_network_in(&host, 4789);
     let foreign = VethPair {
         name: TUNNEL_NAME,
         mac: None,
@@ -331,7 +331,7 @@ fn devices_of_others_are_left_alone() {
     host_network.socket.delete_link(link.ifindex).unwrap();
 
     let mut other = host
-        .run(|| KernelPlumbing::open(4789, Path::new("/run/other")).unwrap())
+        .run(|| KernelHostNetwork::open(4789, Path::new("/run/other")).unwrap())
         .unwrap();
     host.run(|| other.tunnel().unwrap()).unwrap();
     assert!(matches!(

@@ -3,7 +3,7 @@
 use overlay_api::{ApiError, refusals, types::BackupContent};
 use overlay_cluster::node::backup::Backup;
 
-use super::{managers::api_error, member::Access};
+use super::{managers::api_error, running::Access};
 
 impl Access {
     /// The state of the swarm's leader; with `force` this manager's own state, if there is no leader.

@@ -1,6 +1,6 @@
 //! This node as a member of a cluster: applies the managers' view and the gossip's updates, and announces local endpoints.
 //!
-//! `lifecycle` starts and stops a `member`. `startup` lists the member's background tasks; `controller` is the central
+//! `lifecycle` starts and stops a `running` member. `startup` lists the member's background tasks; `controller` is the central
 //! one.
 
 mod addresses;
@@ -18,7 +18,6 @@ mod handle;
 mod health;
 mod lifecycle;
 mod managers;
-mod member;
 mod occupancy;
 pub(crate) mod paths;
 mod ping;
@@ -27,6 +26,7 @@ pub(crate) mod policies;
 pub(crate) mod questions;
 mod relay;
 mod remote_claims;
+mod running;
 mod startup;
 pub(crate) mod stored_key;
 pub(crate) mod task_failures;
@@ -42,6 +42,6 @@ pub use encryption::{HOLD_ESP_PORT, hold_esp_port};
 pub(crate) use handle::{AttachPermit, Handle};
 pub(crate) use lifecycle::{Lifecycle, Rebuild, Rebuilt};
 pub(crate) use managers::refused;
-pub(crate) use member::Access;
 pub(crate) use plane::{Plane, Planes};
 pub(crate) use remote_claims::{all_claims, claims_in, known_claims};
+pub(crate) use running::Access;

@@ -53,12 +53,12 @@ use super::{
     encryption::{self, Encryption},
     groups, health,
     managers::ManagersClient,
-    member::{Access, Context, MemberError},
     occupancy,
     paths::{Paths, Probes},
     ping,
     questions::{self, Questions},
     relay::{self, Announcer},
+    running::{Access, Context, MemberError},
     tasks, watcher,
 };
 use crate::{

@@ -11,7 +11,7 @@ use tracing::warn;
 
 use super::{Allocation, Owner, addresses::Chosen};
 use crate::host_network::{
-    DNS_V4, DNS_V6, InterfaceConfig, KernelPlumbing, Pair, PairSpec, host_interface,
+    DNS_V4, DNS_V6, InterfaceConfig, KernelHostNetwork, Pair, PairSpec, host_interface,
     routes::everywhere, temporary_interface,
 };
 
@@ -91,7 +91,7 @@ impl Owner {
             ..self.config_of(present)?
         };
         let pair = (present.host_interface.as_str(), present.host_ifindex);
-        let interface = KernelPlumbing::configure_moved(pair, present.mac, &namespace, &config)
+        let interface = KernelHostNetwork::configure_moved(pair, present.mac, &namespace, &config)
             .map_err(|error| refused(&error))?;
         self.arrived(present, (path, &namespace), interface)
     }

@@ -60,11 +60,11 @@ pub(crate) use self::{
     },
 };
 use crate::{
-    host_network::{KernelPlumbing, KernelUnderlay},
+    host_network::{KernelHostNetwork, KernelUnderlay},
     shared::{Shared, Summary},
 };
 
-type KernelReconciler = Reconciler<KernelDatapath, KernelUnderlay, KernelPlumbing>;
+type KernelReconciler = Reconciler<KernelDatapath, KernelUnderlay, KernelHostNetwork>;
 
 /// What the swarm and the kernel report is plain data, which the owner can merge and tests can observe. Everything else
 /// is a [`call`].

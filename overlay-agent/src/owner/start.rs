@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     host_network::{
-        DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay, PoolUsers,
+        DNS_ADDRESSES, DNS_PORT, KernelHostNetwork, KernelTraffic, KernelUnderlay, PoolUsers,
         boot::{AWAITS_DOCKER, has_data_plane},
         legacy, local_ports, lro, neighbour_limit, open_dns_namespace,
     },
@@ -53,7 +53,7 @@ pub(crate) fn start(
 ) -> Result<Owner, DataPlaneError> {
     neighbour_limit::raise();
     lro::disable();
-    let mut host_network = KernelPlumbing::open(settings.port, &settings.run_dir)?;
+    let mut host_network = KernelHostNetwork::open(settings.port, &settings.run_dir)?;
     host_network.set_interface_kind(settings.interfaces);
     if let Cluster::Swarm(swarm) = &settings.cluster {
         host_network.reserve_gossip_port(swarm.gossip_port);
@@ -146,7 +146,7 @@ fn probe_namespace_for(settings: &Settings) -> Option<Arc<Namespace>> {
 fn take_over(
     settings: Settings,
     plan: Plan,
-    mut host_network: KernelPlumbing,
+    mut host_network: KernelHostNetwork,
     outside: (TransitPools, Option<Arc<Namespace>>),
     listeners: Listeners,
 ) -> Result<Owner, DataPlaneError> {
@@ -303,7 +303,7 @@ fn xdp(settings: &Settings, features: &Features) -> Xdp {
 fn restore(
     store: &Store,
     cooldown: &mut Cooldown,
-    host_network: &mut KernelPlumbing,
+    host_network: &mut KernelHostNetwork,
     desired: &Desired,
     pools: TransitPools,
 ) -> Result<Directory, DataPlaneError> {

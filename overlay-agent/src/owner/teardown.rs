@@ -9,12 +9,12 @@ use overlay_kernel::xfrm::{self, XfrmSocket};
 use overlay_model::{Attachment, chain, count};
 
 use super::{DataPlaneError, Store};
-use crate::host_network::{KernelPlumbing, KernelTraffic, TunnelError, store};
+use crate::host_network::{KernelHostNetwork, KernelTraffic, TunnelError, store};
 
 /// Removes all kernel state and returns what was removed. The devices of another agent are left in place.
 pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlaneError> {
     // The port is unused, because nothing is created.
-    let mut host_network = KernelPlumbing::open(0, run_dir)?;
+    let mut host_network = KernelHostNetwork::open(0, run_dir)?;
     let is_ours = match host_network.has_tunnel() {
         Ok(_) => true,
         Err(TunnelError::OtherAgent { .. } | TunnelError::Foreign) => false,
@@ -50,7 +50,7 @@ pub(crate) fn remove_datapath(run_dir: &Path) -> Result<(), DataPlaneError> {
     remove_filters(run_dir, &mut *KernelTraffic::open()?)?;
     remove_pins(run_dir)?;
     // The port is unused, because nothing is created.
-    let mut host_network = KernelPlumbing::open(0, run_dir)?;
+    let mut host_network = KernelHostNetwork::open(0, run_dir)?;
     host_network.remove_gateway()?;
     host_network.remove_tunnel()?;
     host_network.release_local_ports();
@@ -73,7 +73,7 @@ pub(crate) fn remove_xfrm() -> Result<usize, DataPlaneError> {
 /// Removes the endpoints of a node whose data plane does not run.
 pub(crate) fn remove_endpoints(data_dir: &Path, run_dir: &Path) -> Result<(), DataPlaneError> {
     // The port is unused, because nothing is created.
-    remove_interfaces(&mut KernelPlumbing::open(0, run_dir)?)?;
+    remove_interfaces(&mut KernelHostNetwork::open(0, run_dir)?)?;
     remove_records(data_dir, run_dir).map(drop)
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn remove_records(
 }
 
 /// Removes the interfaces of all endpoints; returns their names.
-fn remove_interfaces(host_network: &mut KernelPlumbing) -> Result<Vec<String>, DataPlaneError> {
+fn remove_interfaces(host_network: &mut KernelHostNetwork) -> Result<Vec<String>, DataPlaneError> {
     let mut removed = Vec::new();
     for end in host_network.host_ends()? {
         if host_network.host_end(end.ifindex)?.is_none() {
@@ -109,7 +109,7 @@ fn remove_interfaces(host_network: &mut KernelPlumbing) -> Result<Vec<String>, D
 }
 
 /// Returns the names of what was removed.
-fn remove_devices(host_network: &mut KernelPlumbing) -> Result<Vec<String>, DataPlaneError> {
+fn remove_devices(host_network: &mut KernelHostNetwork) -> Result<Vec<String>, DataPlaneError> {
     let mut removed = remove_interfaces(host_network)?;
     removed.extend(host_network.remove_gateway()?);
     removed.extend(

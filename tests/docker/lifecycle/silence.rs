@@ -78,10 +78,10 @@ fn before_the_first_network(scene: &Scene) {
         A,
         "docker rm --force job; docker service rm db; docker network rm old",
     );
-    scene
-        .0
-        .await_no_finding(A, "no effect")
-        .expect("no warning");
+    scene.await_success(
+        A,
+        "report=$(overlay doctor); [[ $report != *'no effect'* ]]",
+    );
 }
 
 fn changes_that_docker_would_undo_are_refused(scene: &Scene) {

@@ -20,7 +20,7 @@ use super::{Lifecycle, relocate::configured, restore::new_node};
 use crate::member::{
     addresses::{self, NodeAddresses},
     advice, greeting,
-    member::MemberError,
+    running::MemberError,
 };
 
 /// How long a host without a log waits for the workers' backups. They ask for a manager every few seconds.

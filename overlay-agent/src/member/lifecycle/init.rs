@@ -15,7 +15,7 @@ use overlay_model::Role;
 use super::{Lifecycle, Running, docker_defaults, relocate::with_addresses};
 use crate::member::{
     addresses,
-    member::{Access, Member, MemberError},
+    running::{Access, Member, MemberError},
 };
 
 /// Default UDP port of VXLAN.

@@ -15,7 +15,7 @@ use overlay_model::{NodeId, Role};
 use tokio::time::timeout;
 
 use super::{Lifecycle, resolve};
-use crate::member::{addresses, addresses::NodeAddresses, managers::api_error, member::Member};
+use crate::member::{addresses, addresses::NodeAddresses, managers::api_error, running::Member};
 
 /// How long `swarm join` waits for a new manager to become a voter. It can still become one later.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);

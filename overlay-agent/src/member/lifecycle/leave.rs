@@ -10,7 +10,7 @@ use super::Lifecycle;
 use crate::{
     member::{
         advice,
-        member::{Access, remove_plane},
+        running::{Access, remove_plane},
     },
     owner,
 };

@@ -35,7 +35,7 @@ use super::{
     Planes,
     addresses::NodeAddresses,
     advice, how_to_join,
-    member::{Access, Context, Member, MemberError, remove_plane},
+    running::{Access, Context, Member, MemberError, remove_plane},
 };
 use crate::{
     owner::remove_endpoints,

@@ -14,7 +14,7 @@ use tracing::{error, info, warn};
 use super::{Lifecycle, Running, docker_defaults::keep_avoiding, resolve};
 use crate::member::{
     addresses::{self, NodeAddresses},
-    member::{Member, MemberError},
+    running::{Member, MemberError},
 };
 
 impl Lifecycle {

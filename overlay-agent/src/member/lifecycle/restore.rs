@@ -27,7 +27,7 @@ use crate::member::{
     addresses::{self, NodeAddresses},
     advice,
     backup::content,
-    member::Member,
+    running::Member,
 };
 
 /// How long workers may take to contact this host. They retry every few seconds.

@@ -34,6 +34,6 @@ pub use reconciler::{
 };
 pub use tables::{Change, Key, Row, Table, Tables};
 pub use traits::{
-    Datapath, Direction, Filter, Gateway, Hook, Inspect, OperationError, OperationErrorKind,
-    Plumbing, Program, SocketCall, TakenPort, TrafficControl, Underlay, UnderlayDevice,
+    Datapath, Direction, Filter, Gateway, Hook, HostNetwork, Inspect, OperationError,
+    OperationErrorKind, Program, SocketCall, TakenPort, TrafficControl, Underlay, UnderlayDevice,
 };

@@ -362,7 +362,7 @@ pub struct TakenPort {
 }
 
 /// What the agent makes on the host besides the containers' interfaces.
-pub trait Plumbing {
+pub trait HostNetwork {
     /// Reserves a port or a range of the host; it is no error if it is reserved already. Of a range it reserves what is
     /// free, and returns the ports that others have.
     fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, OperationError>;

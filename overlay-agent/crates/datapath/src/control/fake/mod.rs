@@ -2,9 +2,9 @@
 //! refers to a missing one.
 
 mod datapath;
-mod plumbing;
+mod host_network;
 mod underlay;
 
 pub(super) use datapath::FakeDatapath;
-pub(super) use plumbing::FakePlumbing;
+pub(super) use host_network::FakeHostNetwork;
 pub(super) use underlay::FakeUnderlay;

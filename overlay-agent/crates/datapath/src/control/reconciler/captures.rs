@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Datapath, OperationError, Plumbing, Reconciler, Underlay};
+use super::{Datapath, HostNetwork, OperationError, Reconciler, Underlay};
 
 /// Where processes of the host capture packets.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -18,7 +18,7 @@ impl Captures {
     }
 }
 
-impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
+impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
     /// A failure leaves the rest to the next audit.
     pub fn set_captures(&mut self, captures: Captures) -> Result<(), OperationError> {
         self.captures = captures;

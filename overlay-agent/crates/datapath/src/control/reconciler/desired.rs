@@ -8,13 +8,15 @@ use std::{
 
 use overlay_model::{Attachment, Desired, Exact, Node, OverlayAddress};
 
-use super::{Change, Datapath, OperationError, Plumbing, Reconciler, Underlay, planner, policies};
+use super::{
+    Change, Datapath, HostNetwork, OperationError, Reconciler, Underlay, planner, policies,
+};
 use crate::control::{
     Key, Row, Tables,
     order::{changes, rank},
 };
 
-impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
+impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
     /// Replaces the desired state and writes the differences; returns how many. The underlay is read again
     /// only if the nodes' addresses changed. A failure leaves the rest to the next audit.
     pub fn apply_desired<'a>(

@@ -3,7 +3,8 @@
 use overlay_model::{Attachment, NamespaceEntry, PortKey, Vni, chain};
 
 use super::{
-    Change, Datapath, Ended, Hook, OperationError, Plumbing, Program, Reconciler, Underlay, planner,
+    Change, Datapath, Ended, Hook, HostNetwork, OperationError, Program, Reconciler, Underlay,
+    planner,
 };
 use crate::control::{Key, Row};
 
@@ -22,7 +23,7 @@ fn published_keys(attachment: &Attachment) -> Vec<PortKey> {
     keys.collect()
 }
 
-impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
+impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
     /// Connects an endpoint whose interface exists. It can be reached only after it can send, so that
     /// no answer of it is lost. Nothing is left behind when it fails.
     pub fn add(&mut self, attachment: &Attachment) -> Result<(), OperationError> {

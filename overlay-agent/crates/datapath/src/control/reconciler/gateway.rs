@@ -10,12 +10,12 @@ use overlay_model::{
 };
 
 use super::{
-    Change, Datapath, Gateway, Hook, OperationError, Plumbing, Program, Reconciler, Underlay,
+    Change, Datapath, Gateway, Hook, HostNetwork, OperationError, Program, Reconciler, Underlay,
     planner,
 };
 use crate::control::{Key, Repair, Row, Tables};
 
-impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
+impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
     /// Why there is no gateway although there should be one.
     pub fn gateway_error(&self) -> Option<&str> {
         self.gateway_error.as_deref()
@@ -47,7 +47,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// dropped at the containers.
     pub(super) fn update_gateway(&mut self, mtu: u32) -> Vec<Repair> {
         self.gateway_mtu = Some(mtu);
-        match self.plumbing.ensure_gateway(mtu, &self.forwarded) {
+        match self.host_network.ensure_gateway(mtu, &self.forwarded) {
             Ok((gateway, repairs)) => {
                 self.gateway = gateway;
                 self.gateway_error = None;
@@ -184,7 +184,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             }
             let wanted = self.to_forward(tables);
             if wanted != self.forwarded {
-                self.plumbing.forward(&wanted)?;
+                self.host_network.forward(&wanted)?;
                 self.forwarded = wanted;
             }
             self.is_forwarded_stale = false;

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Datapath, Hook, OperationError, OperationErrorKind, Plumbing, Reconciler, Underlay, planner,
+    Datapath, Hook, HostNetwork, OperationError, OperationErrorKind, Reconciler, Underlay, planner,
 };
 use crate::control::Tables;
 
-impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
+impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
     /// Where it must be attached, by what the tables hold.
     pub(super) fn egress_hooks(&self) -> BTreeSet<Hook> {
         match &self.applied {

@@ -2,10 +2,10 @@
 
 use overlay_model::{Attachment, Vni};
 
-use super::{Datapath, OperationError, Plumbing, Reconciler, Tables, Underlay};
+use super::{Datapath, HostNetwork, OperationError, Reconciler, Tables, Underlay};
 use crate::control::planner::RemoteListeners;
 
-impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
+impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
     /// Takes over which other nodes have listeners.
     pub fn set_remote_listeners(&mut self, nodes: RemoteListeners) -> Result<(), OperationError> {
         self.listeners.nodes = Some(nodes);

@@ -36,8 +36,9 @@ use xdp::XdpState;
 pub use xdp::XdpStatus;
 
 use super::{
-    Balancer, Change, Datapath, Expected, Gateway, Hook, Key, OperationError, OperationErrorKind,
-    Plumbing, Program, Row, SocketCall, Table, Tables, Underlay, UnderlayDevice, changes, numbers,
+    Balancer, Change, Datapath, Expected, Gateway, Hook, HostNetwork, Key, OperationError,
+    OperationErrorKind, Program, Row, SocketCall, Table, Tables, Underlay, UnderlayDevice, changes,
+    numbers,
     planner::{self, Facts, Listeners, probes::ProbeEndpoint},
     policy::Policies,
 };
@@ -47,7 +48,7 @@ use super::{
 pub struct Dependencies<D, U, P> {
     pub datapath: D,
     pub underlay: U,
-    pub plumbing: P,
+    pub host_network: P,
 }
 
 /// Owns the [`Dependencies`], and tracks the state that it has written through them.
@@ -55,7 +56,7 @@ pub struct Dependencies<D, U, P> {
 pub struct Reconciler<D, U, P> {
     datapath: D,
     underlay: U,
-    plumbing: P,
+    host_network: P,
     desired: Arc<Desired>,
     /// Single addresses whose block's route is wrong or incomplete for them.
     exact: Arc<BTreeMap<OverlayAddress, Exact>>,
@@ -115,7 +116,7 @@ pub struct Sockets {
     pub host: Option<u64>,
 }
 
-impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
+impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
     /// Nothing is read or written before [`Self::sync`]. `tunnel` is the vxlan
     /// device for which the programs were loaded.
     pub fn new(
@@ -127,7 +128,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         Self {
             datapath: dependencies.datapath,
             underlay: dependencies.underlay,
-            plumbing: dependencies.plumbing,
+            host_network: dependencies.host_network,
             desired: desired.into(),
             exact: Arc::default(),
             encap,
@@ -204,8 +205,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         &mut self.datapath
     }
 
-    pub fn plumbing(&mut self) -> &mut P {
-        &mut self.plumbing
+    pub fn host_network(&mut self) -> &mut P {
+        &mut self.host_network
     }
 
     pub fn tunnel(&self) -> u32 {

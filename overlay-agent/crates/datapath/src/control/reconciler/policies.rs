@@ -9,8 +9,8 @@ use overlay_model::{
 };
 
 use super::{
-    Change, Datapath, Hook, Key, OperationError, OperationErrorKind, Plumbing, Program, Reconciler,
-    Row, Tables, Underlay,
+    Change, Datapath, Hook, HostNetwork, Key, OperationError, OperationErrorKind, Program,
+    Reconciler, Row, Tables, Underlay,
 };
 use crate::control::policy::{IdentityChanges, Policies};
 
@@ -51,7 +51,7 @@ pub(super) fn changed_networks(before: &Desired, after: &Desired) -> BTreeSet<Vn
         .collect()
 }
 
-impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
+impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
     #[must_use]
     pub fn with_open_connections(mut self, connections: Box<dyn OpenConnections>) -> Self {
         self.open_connections = Some(connections);

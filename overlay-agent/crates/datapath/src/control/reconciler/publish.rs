@@ -7,7 +7,9 @@ use std::{
 
 use overlay_model::{PortEntry, PortKey};
 
-use super::{Datapath, OperationError, OperationErrorKind, Plumbing, Reconciler, Tables, Underlay};
+use super::{
+    Datapath, HostNetwork, OperationError, OperationErrorKind, Reconciler, Tables, Underlay,
+};
 
 /// Who keeps the host's processes from a published port.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -18,7 +20,7 @@ pub(super) enum Holder {
     Docker,
 }
 
-impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
+impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
     /// Ports that should be published and that another process has, with the reason.
     pub fn refused_ports(&self) -> impl Iterator<Item = (&PortKey, &str)> {
         let refused = self.refused_ports.iter();
@@ -58,7 +60,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             .filter(|key| !self.held_ports.contains_key(key))
             .collect();
         for key in &new {
-            let held = self.plumbing.hold_port(key).and_then(|taken| {
+            let held = self.host_network.hold_port(key).and_then(|taken| {
                 let kind = OperationErrorKind::Taken;
                 let taken = taken.into_iter().next();
                 taken.map_or(Ok(()), |taken| {
@@ -67,7 +69,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             });
             if let Err(error) = held {
                 for key in &new {
-                    self.plumbing.release_port(key);
+                    self.host_network.release_port(key);
                 }
                 return Err(error);
             }
@@ -80,7 +82,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     pub fn release(&mut self, keys: impl IntoIterator<Item = PortKey>) {
         for key in keys {
             self.held_ports.remove(&key);
-            self.plumbing.release_port(&key);
+            self.host_network.release_port(&key);
         }
     }
 
@@ -107,7 +109,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     pub(super) fn hold(&mut self, key: &PortKey, entry: &PortEntry) -> bool {
         if entry.is_dockers {
             if self.held_ports.insert(*key, Holder::Docker) != Some(Holder::Docker) {
-                self.plumbing.leave_port_to_docker(key);
+                self.host_network.leave_port_to_docker(key);
                 self.refused_ports
                     .retain(|refused, _| !key.overlaps(refused));
             }
@@ -118,7 +120,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         if self.held_ports.get(key) == Some(&Holder::Agent) && !is_incomplete {
             return true;
         }
-        match self.plumbing.hold_port(key) {
+        match self.host_network.hold_port(key) {
             Ok(taken) => {
                 self.held_ports.insert(*key, Holder::Agent);
                 if key.is_range() {

@@ -3,12 +3,12 @@
 use overlay_model::Attachment;
 
 use super::{
-    Change, Datapath, Hook, OperationError, OperationErrorKind, Plumbing, Program, Reconciler,
+    Change, Datapath, Hook, HostNetwork, OperationError, OperationErrorKind, Program, Reconciler,
     Underlay,
 };
 use crate::control::{Action, DriftKind, DriftReport, Key, Repair, Tables, order::rank, planner};
 
-impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
+impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
     /// Checks everything and repairs what differs; returns how many objects were checked, and the repairs. For
     /// callers that can wait; others compare elsewhere and pass the result to [`Self::repair`].
     pub fn audit<'a>(
@@ -50,7 +50,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     fn repair_tunnel(&mut self, repairs: &mut Vec<Repair>) -> Result<(), OperationError> {
-        let (ifindex, repaired) = self.plumbing.ensure_tunnel()?;
+        let (ifindex, repaired) = self.host_network.ensure_tunnel()?;
         repairs.extend(repaired.map(|action| Repair {
             kind: DriftKind::Tunnel,
             object: format!("interface {ifindex}"),

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use overlay_model::{BackendEntry, BackendId, EndpointEntry, ServiceChange, ServiceId, Vni};
 
-use super::{Change, Datapath, OperationError, Plumbing, Reconciler, Underlay, changes};
+use super::{Change, Datapath, HostNetwork, OperationError, Reconciler, Underlay, changes};
 use crate::control::{Balancer, Key, Row, Tables, order::rank};
 
 /// A backend that was removed: flows to it are dead.
@@ -23,7 +23,7 @@ pub trait BackendCleanup: std::fmt::Debug + Send {
     fn ended(&mut self, backends: &[Ended]);
 }
 
-impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
+impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
     /// Sets the balancer, which knows the maps' capacity for rings and the lowest number for backends.
     #[must_use]
     pub fn with_balancer(mut self, balancer: Balancer) -> Self {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use overlay_model::{Xdp, chain};
 use tracing::warn;
 
-use super::{Datapath, Hook, OperationError, Plumbing, Program, Reconciler, Underlay, planner};
+use super::{Datapath, Hook, HostNetwork, OperationError, Program, Reconciler, Underlay, planner};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct XdpState {
@@ -34,7 +34,7 @@ impl XdpStatus {
     }
 }
 
-impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
+impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
     /// Sets whether the drivers handle clients of published ports.
     #[must_use]
     pub fn with_xdp(mut self, mode: Xdp) -> Self {

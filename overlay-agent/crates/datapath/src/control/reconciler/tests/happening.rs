@@ -9,9 +9,9 @@ use proptest::prelude::*;
 
 use super::world::{TUNNEL, World, attachment, desired, pools, underlay_address, vni};
 use crate::control::{
-    Datapath as _, Dependencies, Hook, Key, OperationErrorKind, Plumbing as _, Program, Reconciler,
-    Row, Table, UnderlayDevice,
-    fake::{FakePlumbing, FakeUnderlay},
+    Datapath as _, Dependencies, Hook, HostNetwork as _, Key, OperationErrorKind, Program,
+    Reconciler, Row, Table, UnderlayDevice,
+    fake::{FakeHostNetwork, FakeUnderlay},
 };
 
 #[derive(Clone, Debug)]
@@ -184,7 +184,7 @@ impl World {
     /// Another agent takes over what this one leaves.
     pub(super) fn restart(&mut self) {
         let desired = Arc::clone(self.reconciler.desired());
-        let plumbing = FakePlumbing {
+        let host_network = FakeHostNetwork {
             tunnel: Rc::clone(&self.tunnel),
             next_ifindex: self.tunnel.get().max(TUNNEL).max(self.gateway.get() + 1),
             held: Rc::default(),
@@ -205,9 +205,9 @@ impl World {
         let mut ports = Dependencies {
             datapath,
             underlay,
-            plumbing,
+            host_network,
         };
-        let (tunnel, _) = ports.plumbing.ensure_tunnel().unwrap();
+        let (tunnel, _) = ports.host_network.ensure_tunnel().unwrap();
         ports.datapath.retarget(tunnel).unwrap();
         self.reconciler = Reconciler::new(ports, desired, Encap::Auto, tunnel)
             .with_transit_pools(pools())

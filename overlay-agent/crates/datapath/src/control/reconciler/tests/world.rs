@@ -14,11 +14,11 @@ use overlay_model::{
 
 use crate::control::{
     Dependencies, Hook, OperationError, Reconciler, Repair, Tables, UnderlayDevice,
-    fake::{FakeDatapath, FakePlumbing, FakeUnderlay},
+    fake::{FakeDatapath, FakeHostNetwork, FakeUnderlay},
     planner,
 };
 
-type FakeReconciler = Reconciler<FakeDatapath, FakeUnderlay, FakePlumbing>;
+type FakeReconciler = Reconciler<FakeDatapath, FakeUnderlay, FakeHostNetwork>;
 
 pub(super) const TUNNEL: u32 = 100;
 
@@ -48,7 +48,7 @@ impl World {
         };
         let underlay_routes = Rc::clone(&underlay.underlay_routes);
         let gateway = Rc::default();
-        let plumbing = FakePlumbing {
+        let host_network = FakeHostNetwork {
             tunnel: Rc::clone(&tunnel),
             next_ifindex: TUNNEL,
             held: Rc::default(),
@@ -58,7 +58,7 @@ impl World {
         let ports = Dependencies {
             datapath: datapath.clone(),
             underlay,
-            plumbing,
+            host_network,
         };
         let reconciler = Reconciler::new(ports, desired, Encap::Auto, TUNNEL)
             .with_transit_pools(pools())

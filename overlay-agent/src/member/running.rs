@@ -1,4 +1,4 @@
-//! A running member of a swarm.
+//! A running member of a cluster.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 

@@ -9,12 +9,12 @@ use std::{
 use overlay_model::{MacAddress, PortKey};
 
 use crate::control::{
-    Action, DriftKind, Gateway, OperationError, OperationErrorKind, Plumbing, Repair, TakenPort,
+    Action, DriftKind, Gateway, HostNetwork, OperationError, OperationErrorKind, Repair, TakenPort,
 };
 
 /// The index that the device has now, shared with the test; 0 while it is gone.
 #[derive(Clone, Debug)]
-pub(in crate::control) struct FakePlumbing {
+pub(in crate::control) struct FakeHostNetwork {
     pub(in crate::control) tunnel: Rc<Cell<u32>>,
     pub(in crate::control) next_ifindex: u32,
     /// Ports that are kept.
@@ -25,7 +25,7 @@ pub(in crate::control) struct FakePlumbing {
     pub(in crate::control) gateway: Rc<Cell<u32>>,
 }
 
-impl Plumbing for FakePlumbing {
+impl HostNetwork for FakeHostNetwork {
     fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, OperationError> {
         let taken = self.taken.borrow();
         if taken.contains(key) {
