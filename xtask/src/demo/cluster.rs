@@ -7,10 +7,8 @@ use overlay_tests::{Binaries, Container, Host, Session, Swarm, Wiring};
 
 use crate::bench::Progress;
 
-/// The two networks. They have the same subnets, and their containers have the same IPv4 addresses.
 pub(super) const BLUE: &str = "blue";
 pub(super) const RED: &str = "red";
-const SUBNETS: [&str; 3] = ["--subnet=10.1.0.0/24", "--ipv6", "--subnet=fd00:1::/64"];
 
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
@@ -37,7 +35,7 @@ impl Cluster {
         let swarm = Swarm::besides(session, wiring, &names, hosts.into(), binaries, "")?;
         progress.step("attaching the containers");
         let members = |network| {
-            swarm.network(network, &SUBNETS)?;
+            swarm.network(network, &["--ipv6"])?;
             (0..hosts)
                 .map(|host| Member::attach(&swarm, host, network))
                 .collect::<Result<Vec<_>>>()
@@ -62,9 +60,8 @@ impl Cluster {
 impl Member {
     fn attach(swarm: &Swarm, host: u8, network: &str) -> Result<Self> {
         let name = format!("{network}-{}", NAMES[usize::from(host)]);
-        let v4 = Ipv4Addr::new(10, 1, 0, 101 + host);
-        let (container, attached) =
-            swarm.guest_with(host.into(), network, &name, &["--ip", &v4.to_string()])?;
+        let (container, attached) = swarm.guest(host.into(), network, &name)?;
+        let v4 = attached.need_v4()?;
         let v6 = attached
             .v6
             .with_context(|| format!("{name} has no IPv6 address"))?;

@@ -48,18 +48,17 @@ fn connectivity(network: &str, members: &[Member], checks: &mut Checks) -> Resul
 }
 
 fn isolation(cluster: &Cluster, checks: &mut Checks) -> Result<()> {
-    let (from, to, twin) = (&cluster.blue[0], &cluster.blue[1], &cluster.red[1]);
-    let before = [pings_received(to)?, pings_received(twin)?];
-    ping(from.container.namespace(), to.v4.into(), PINGS)?;
-    let arrived = pings_received(to)? - before[0];
-    let leaked = pings_received(twin)? - before[1];
+    let from = &cluster.blue[0];
+    let (mut sent, mut arrived) = (0, 0);
+    for to in &cluster.red[..2] {
+        let before = pings_received(to)?;
+        sent += ping(from.container.namespace(), to.v4.into(), PINGS)?.sent;
+        arrived += pings_received(to)? - before;
+    }
     checks.check(
-        to.v4 == twin.v4 && arrived == PINGS && leaked == 0,
+        sent > 0 && arrived == 0,
         &format!(
-            "Isolation: {to} and {twin} both have {}; of {PINGS} pings on {BLUE}, {to} gets {arrived} and {twin} gets {leaked}",
-            to.v4,
-            to = to.name(),
-            twin = twin.name(),
+            "Isolation: {arrived} of {sent} pings from {BLUE} arrive on {RED}, on the same host and on another"
         ),
     );
     Ok(())
