@@ -136,6 +136,23 @@ impl Nginx {
     }
 }
 
+/// Kills the tasks whose files are in a session's `directory`. Their namespaces have no names, so they would outlive the session.
+pub(crate) fn kill_all(directory: &Path) -> Result<()> {
+    let prefix = format!("\0-c\0{}/nginx-", directory.display());
+    for entry in fs::read_dir("/proc")
+        .context("listing processes")?
+        .flatten()
+    {
+        let pid = entry.file_name().to_str().and_then(|it| it.parse().ok());
+        let arguments = fs::read_to_string(entry.path().join("cmdline")).unwrap_or_default();
+        if let Some(pid) = pid.filter(|_| arguments.contains(&prefix)) {
+            // It may have ended since the listing.
+            drop(process::signal(pid, Signal::SIGKILL));
+        }
+    }
+    Ok(())
+}
+
 fn read_line(line: &str) -> Result<Request> {
     let mut fields = line.split_whitespace().map(str::parse);
     let mut address = || {

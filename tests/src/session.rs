@@ -260,6 +260,7 @@ fn clear(name: &str) -> Result<()> {
     let directory = Path::new(ROOT).join(name);
     let namespaces = namespace::list(&namespace_prefix(name))?;
     let mut failures = Vec::new();
+    failures.extend(crate::nginx::kill_all(&directory).err());
     failures.extend(kill_inside(&namespaces).err());
     failures.extend(unmount_below(&directory).err());
     for namespace in &namespaces {

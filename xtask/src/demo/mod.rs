@@ -102,12 +102,11 @@ fn show(options: &Options, binaries: &Binaries) -> Result<()> {
         "{passed} of {} checks passed, in {seconds} s.",
         passed + failed
     ));
-    drop(dense);
     if options.keep {
         cluster.swarm.session_mut().keep()?;
         print_commands(&cluster);
         // Their drop would stop the agents and tasks, and remove the namespaces.
-        std::mem::forget((cluster, web));
+        std::mem::forget((cluster, web, dense));
     } else {
         println!(
             "Next, try it with Docker Swarm: docs/tutorial.md. To explore this cluster, run `cargo xtask demo --keep`."
@@ -125,7 +124,7 @@ fn print_commands(cluster: &Cluster) {
     println!(
         "The cluster is still running. Try these commands as root:
   alias overlay='{} --run-dir {}'
-  overlay doctor --all-nodes
+  overlay top
   overlay explain {to} {}:80    # why the policy refuses this connection
   nsenter --net={} ping {}    # from {from} to {to}
   cargo xtask demo --clean    # remove the cluster",

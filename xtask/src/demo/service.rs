@@ -1,6 +1,6 @@
 //! A service with nginx tasks on all hosts, behind a virtual IP and a published port.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, thread};
 
 use anyhow::Result;
 use overlay_tests::{
@@ -100,6 +100,17 @@ impl Web {
             ),
         );
         Ok(())
+    }
+}
+
+impl Drop for Web {
+    /// Each task takes seconds to drain, so all do it at the same time.
+    fn drop(&mut self) {
+        thread::scope(|scope| {
+            for task in self.tasks.drain(..) {
+                scope.spawn(move || drop(task));
+            }
+        });
     }
 }
 
