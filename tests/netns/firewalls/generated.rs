@@ -70,7 +70,7 @@ const INTRICATE: [&str; 16] = [
     "meta mark 0x7000",
     "meta mark & 0xf000 != 0x7000",
     "ct mark 0x7000",
-    "ct original proto-dst 8080",
+    "meta l4proto tcp ct original proto-dst 8080",
     "tcp flags & (syn | ack) == syn",
     "tcp dport < 1024",
     "limit rate 1000/second",
@@ -144,13 +144,17 @@ fn ruleset(random: &mut StdRng) -> String {
     } else {
         "accept"
     };
+    let mut rules = rules.join("; ");
+    // The kernel refuses `reject` at this hook.
+    if hook.starts_with("postrouting") {
+        rules = rules.replace("reject", "drop");
+    }
     // Without these, hosts forget each other's MAC addresses, and later rulesets fail for that.
     let neighbours = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept";
     format!(
         "table inet own {{{OBJECTS}
     chain marks {{ type filter hook prerouting priority mangle; {marks} }}
-    chain main {{ type filter hook {hook}; policy {policy}; {neighbours}; {}; }}\n}}\n",
-        rules.join("; ")
+    chain main {{ type filter hook {hook}; policy {policy}; {neighbours}; {rules}; }}\n}}\n"
     )
 }
 
