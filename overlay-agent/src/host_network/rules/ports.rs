@@ -142,7 +142,7 @@ fn to_gateway(table: &Table, of_host: &[(&PortKey, &HostPort)]) -> Vec<String> {
     let mut lists: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for (key, _) in of_host {
         let list = lists.entry((at(key), key.protocol)).or_default();
-        list.push(range(key));
+        list.push(format!("{} : goto to_task", range(key)));
     }
     rules.extend(lists.into_iter().map(|((at, protocol), ports)| {
         let at = if at.is_empty() {
@@ -150,11 +150,9 @@ fn to_gateway(table: &Table, of_host: &[(&PortKey, &HostPort)]) -> Vec<String> {
         } else {
             format!("ct original {at}")
         };
-        // Without the mask, nft 1.0.6 lists the set in a form that it cannot load.
-        let ports = format!("ct original proto-dst & 0xffff == {}", set(ports));
-        format!(
-            "ct direction original ct status dnat ct protocol {protocol} {at}{ports} goto to_task"
-        )
+        // nft 1.0.6 lists a set of these ports in a form that it cannot load, but not a verdict map.
+        let ports = format!("ct original proto-dst vmap {}", set(ports));
+        format!("ct direction original ct status dnat ct protocol {protocol} {at}{ports}")
     }));
     rules
 }
