@@ -173,8 +173,8 @@ pub(crate) fn install(names: &[&str]) -> Result<()> {
         updated = true;
         if let Some(unknown) = first_unknown(names) {
             bail!(
-                "package `{unknown}` not found: check that /etc/apt/sources.list or /etc/apt/sources.list.d lists \
-                 Debian 12 (bookworm) and bookworm-security"
+                "package `{unknown}` not found: on Debian, check the sources in /etc/apt; on another \
+                 distribution, install the package that has the same programs, and try again"
             );
         }
     }

@@ -120,11 +120,11 @@ pub(super) enum Verb {
     /// Display packet, drop and DNS counters
     #[command(after_help = examples::STATS)]
     Stats {
-        /// Also show the counters that are zero (those of paths are always shown if the output is not a terminal)
+        /// Also show the counters that are zero (path counters are always shown if the output is not a terminal)
         #[arg(short, long)]
         all: bool,
     },
-    /// List who has connected to whom, on audited networks and wherever rules apply
+    /// List who has connected to whom, on audited networks and wherever a network policy applies
     #[command(after_help = examples::FLOWS)]
     Flows {
         /// Only show the flows of this network
@@ -249,7 +249,7 @@ pub(super) struct TaskArguments {
     /// Add a DNS alias (repeatable)
     #[arg(long, visible_alias = "network-alias", value_name = "NAME")]
     pub(super) alias: Vec<String>,
-    /// Set to "off" to allow source addresses that belong to nobody else, as routers and floating addresses need
+    /// Set to "off" to allow any source IP that no other endpoint has (needed for routers, VPNs and floating IPs)
     #[arg(long, value_name = "on|off")]
     pub(super) source_check: Option<SourceCheck>,
     #[command(flatten)]
@@ -288,7 +288,7 @@ pub(super) enum EndpointCommand {
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Change the rules of an endpoint on this node
+    /// Change the network policy of an endpoint on this node
     #[command(group(ArgGroup::new("change").required(true).multiple(true).args(CHANGES)))]
     Update {
         #[command(flatten)]

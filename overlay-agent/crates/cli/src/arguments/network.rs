@@ -41,7 +41,7 @@ pub(crate) enum NetworkCommand {
     /// Create a network
     #[command(after_help = super::examples::NETWORK_CREATE)]
     Create(CreateArguments),
-    /// Change the policy or the direct routing of a network
+    /// Change the network policy or the direct routing of a network
     #[command(after_help = super::examples::NETWORK_UPDATE)]
     Update {
         /// Set the option allow-from, allow-to, policy or direct-routing (repeatable), e.g. "policy=audit"

@@ -10,10 +10,10 @@ use super::invalid;
 
 #[derive(Debug, Args)]
 pub(crate) struct RuleArguments {
-    /// Only accept connections from these peers (repeatable), e.g. "api:5432 backup" or "none"
+    /// Network policy: only accept connections from these peers (repeatable), e.g. "api:5432 backup" or "none"
     #[arg(long, value_name = "RULES")]
     allow_from: Vec<String>,
-    /// Only open connections to these peers (repeatable), e.g. "db:5432 internet:443" or "none"
+    /// Network policy: only allow egress to these peers (repeatable), e.g. "db:5432 internet:443" or "none"
     #[arg(long, value_name = "RULES")]
     allow_to: Vec<String>,
 }

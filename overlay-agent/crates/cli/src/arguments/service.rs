@@ -88,7 +88,7 @@ pub(crate) struct ServiceCreateArguments {
     /// Use this virtual IP (repeatable: one for each network and address family) [default: any free address]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) vip: Vec<IpAddr>,
-    /// Prefer the tasks of the client's node ("local"), or keep each client address with one task ("client")
+    /// Prefer the tasks of the client's node ("local"), or keep each client IP with one task ("client", session affinity)
     #[arg(long, value_name = "MODE", ignore_case = true)]
     pub(crate) balance: Option<BalanceArgument>,
     /// Set a service label (repeatable)
@@ -132,7 +132,7 @@ pub(crate) struct ServiceUpdateArguments {
     /// Replace the fixed virtual IPs (repeatable: one for each network and address family); "auto" releases them
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) vip: Vec<VipArgument>,
-    /// Prefer the tasks of the client's node ("local"), or keep each client address with one task ("client")
+    /// Prefer the tasks of the client's node ("local"), or keep each client IP with one task ("client", session affinity)
     #[arg(long, value_name = "MODE", ignore_case = true)]
     pub(crate) balance: Option<BalanceArgument>,
     /// Set a service option ("dsr" or "dsr=false")
