@@ -227,10 +227,10 @@ fn failures_on_a_worker_are_named_on_the_manager_and_mend_themselves() {
     scene.expect_healthy("without the policy");
 
     worker
-        .overlay(&["endpoint", "update", "--allow-from=one Internet", "two"])
+        .overlay(&["endpoint", "update", "--allow-from=one internte", "two"])
         .expect("a rule");
     scene.expect_named(
-        "`Internet` in allow-from of container two matches nothing; did you mean `internet`?",
+        "`internte` in allow-from of container two matches nothing; did you mean `internet`?",
     );
     worker
         .overlay(&["endpoint", "update", "--allow-from-rm", "two"])

@@ -180,6 +180,8 @@ fn doctor_and_explain_name_the_option_when_the_check_has_dropped_packets() {
     assert!(explained.contains("source-check=off"), "{explained}");
 
     holder.ip(&format!("address del {} dev eth0", FLOATING[0]));
+    // The minute begins when the agent has seen the last packet in its counters.
+    assert_ne!(finding(&swarm, "source check"), "");
     overlay_tests::interrupt::pause(std::time::Duration::from_secs(62)).expect("a minute");
     assert_eq!(finding(&swarm, "source check"), "");
 }

@@ -124,8 +124,8 @@ fn wrong_rules_are_refused_with_the_reason() {
     let long = format!("allow-to={}", "api ".repeat(1001));
     let commands: [(&[&str], &str); 7] = [
         (
-            &["network", "create", "--opt=allow-from=api,db", "red"],
-            "separate rules with spaces",
+            &["network", "create", "--opt=allow-from=api:80,443", "red"],
+            "such as `api:443`",
         ),
         (
             &["network", "update", "--opt", &long, BLUE],

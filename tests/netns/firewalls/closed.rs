@@ -112,8 +112,8 @@ fn what_is_closed_on_purpose_gets_no_rule_to_paste() {
 fn the_recipe_for_tracing_names_the_rule() {
     let scene = Scene::new().expect("a scene");
     scene.sh(
-        "nft 'table inet own { set all { type inet_service; flags interval; elements = { 1-9999 }; }; \
-         chain f { type filter hook forward priority 0; oifname ovgw ct state new tcp dport @all drop; }; }'",
+        "nft 'table inet own { set ports { type inet_service; flags interval; elements = { 1-9999 }; }; \
+         chain f { type filter hook forward priority 0; oifname ovgw ct state new tcp dport @ports drop; }; }'",
     );
     let said = scene.host.output(&["doctor"]).expect("a diagnosis");
     let recipe = said
@@ -136,7 +136,7 @@ fn the_recipe_for_tracing_names_the_rule() {
     });
 
     assert!(
-        trace.contains("inet own f rule") && trace.contains("@all"),
+        trace.contains("inet own f rule") && trace.contains("@ports"),
         "{trace}"
     );
     scene.sh(clean);

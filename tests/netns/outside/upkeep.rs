@@ -92,6 +92,9 @@ fn rules_that_others_changed_are_repaired() {
     let scene = Scene::new();
     let guest = scene.guest("one");
     let namespace = scene.host.namespace();
+    // After an attachment, the agent looks at the firewall once more, and would repair the rule before the audit does.
+    scene.exchange_all(guest.namespace()).expect("reached");
+    assert_eq!(scene.audit(), [""; 0]);
     nft(namespace, "insert rule ip overlay before_firewall drop").expect("a rule");
     assert!(scene.exchange_all(guest.namespace()).is_err());
 

@@ -1,4 +1,4 @@
-//! Traefik takes a container's port from a label, or else from `NetworkSettings.Ports`, where a plugin cannot report any.
+//! Traefik takes a container's port from a label, or else from `NetworkSettings.Ports`, which is empty on the agent's gateway.
 
 use std::collections::BTreeMap;
 

@@ -301,6 +301,14 @@ fn judge(rules: &Rules<'_>, traffic: &Traffic<'_>, doubts: &mut Doubts) -> Optio
     let Verdict::Dropped(last) = rules.best(all.iter().copied()) else {
         return Some(limited(impacts[1], &rule));
     };
+    // A table for both families may list allowed addresses of only one. A rule to paste would open the way for everybody.
+    if last.table.starts_with("inet ")
+        && last.is_catch_all()
+        && rules.best(all.iter().map(in_other_family)) == Verdict::Passes
+    {
+        let family = if example.source.is_ipv4() { 4 } else { 6 };
+        return Some(limited(&format!("over IPv{family}, {}", impacts[0]), &last));
+    }
     // A rule that opens the way before a chosen drop would also skip the rules behind it.
     let advice = if last.is_catch_all() && last.hook == "forward" {
         remedy(&[command(example, &last, true)])
@@ -315,6 +323,18 @@ fn judge(rules: &Rules<'_>, traffic: &Traffic<'_>, doubts: &mut Doubts) -> Optio
         dropped(impacts[0], &last),
         advice,
     ))
+}
+
+/// The same kind of packet between any addresses of the other family.
+fn in_other_family<'a>(packet: &Packet<'a>) -> Packet<'a> {
+    let address = any(!packet.source.is_ipv4());
+    Packet {
+        source: address,
+        destination: address,
+        original: packet.original.map(|(_, port)| (address, port)),
+        has_alias: false,
+        ..*packet
+    }
 }
 
 fn dropped(impact: &str, rule: &Rule) -> String {

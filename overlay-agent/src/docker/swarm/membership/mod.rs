@@ -463,7 +463,7 @@ fn check_same_swarm(swarm: &str, access: &Access) -> Result<(), ApiError> {
     if swarm == swarm_id(access) {
         return Ok(());
     }
-    Err(ApiError::conflict("this node is part of a different overlay swarm than Docker's managers")
+    Err(ApiError::conflict("this node is part of a different overlay cluster than Docker's managers")
         .with_help(format!(
             "run `overlay swarm leave --force` on this node; or, if the other cluster is gone, `docker config rm {CONFIG}`"
         )))
