@@ -60,6 +60,22 @@ fn what_debian_12_13_and_sid_save_loads_again() {
 
     round_trips();
 
+    let await_rule = |word: &str| {
+        eventually(AGREED, format!("no rule has {word}"), || {
+            let rules = namespace.exec("nft", &["list ruleset"]).expect("rules");
+            rules.contains(word)
+        });
+    };
+    // The transit pool only moves to Docker's bridge while it has no endpoints.
+    web.detach(host, "blue").expect("detached");
+    namespace
+        .ip(&[
+            "link add docker0 type bridge",
+            "address add 172.17.0.1/16 dev docker0",
+        ])
+        .expect("a bridge");
+    await_rule("172.17.128.0");
+    web.attach(host, "blue", &ports).expect("attached");
     let service =
         "service create --name app --network blue -p 7070:80 -p published=7071,target=80,mode=host";
     host.overlay(&service.split(' ').collect::<Vec<_>>())
@@ -69,16 +85,7 @@ fn what_debian_12_13_and_sid_save_loads_again() {
             .guest_with(0, "blue", name, &["--service=app"])
             .expect("a task")
     });
-    namespace
-        .ip(&[
-            "link add docker0 type bridge",
-            "address add 172.17.0.1/16 dev docker0",
-        ])
-        .expect("a bridge");
-    eventually(AGREED, "the rules have not followed", || {
-        let rules = namespace.exec("nft", &["list ruleset"]).expect("rules");
-        rules.contains("jhash") && rules.contains("172.17.128.0")
-    });
+    await_rule("jhash");
 
     round_trips();
 }

@@ -179,6 +179,8 @@ fn doctor_and_explain_name_the_option_when_the_check_has_dropped_packets() {
         .expect("a way");
     assert!(explained.contains("source-check=off"), "{explained}");
 
+    // The datagram still waits for its neighbour, and would be dropped later.
+    holder.ip("neighbour flush dev eth0");
     holder.ip(&format!("address del {} dev eth0", FLOATING[0]));
     // The minute begins when the agent has seen the last packet in its counters.
     assert_ne!(finding(&swarm, "source check"), "");
