@@ -71,6 +71,7 @@ pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
             .into_iter()
             .filter(|it| it.kind == Kind::Path);
         checks.extend(paths.filter_map(problems::check));
+        keep_verdicts(agent, &checks);
         checks.extend(problems::paths(&tested));
         checks.extend(cluster::findings(&report));
     }
@@ -84,11 +85,13 @@ pub(crate) async fn diagnose_locally(agent: &Agent) -> Result<Vec<Check>, ApiErr
         .as_ref()
         .err()
         .map(|error| failure("agent", error.clone()));
-    let all = checks.iter().flatten().chain(&failed);
-    *agent.verdicts.lock() = all
-        .map(|check| (check.name.clone(), check.verdict))
-        .collect();
+    keep_verdicts(agent, checks.iter().flatten().chain(&failed));
     checks
+}
+
+fn keep_verdicts<'a>(agent: &Agent, checks: impl IntoIterator<Item = &'a Check>) {
+    let verdicts = checks.into_iter().map(|it| (it.name.clone(), it.verdict));
+    *agent.verdicts.lock() = verdicts.collect();
 }
 
 async fn local_checks(agent: &Agent) -> Result<Vec<Check>, ApiError> {
