@@ -169,7 +169,7 @@ async fn errors_keep_the_agents_advice() {
         (
             refusals::already_in_swarm(),
             "This node is already part of a swarm\n  → run `overlay swarm leave` before creating or joining \
-             another swarm",
+             another cluster",
         ),
         (
             refusals::not_on_network("web", "red"),
