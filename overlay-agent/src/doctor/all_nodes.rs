@@ -5,10 +5,13 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{StreamExt as _, stream};
 use overlay_api::{
     ApiError,
-    types::{Check, CheckVerdict, NodeState},
+    types::{Check, CheckVerdict, NodeInfo, NodeState},
 };
 use overlay_model::Member;
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    sync::OnceCell,
+    time::{Instant, timeout_at},
+};
 
 use super::{diagnose, docker_swarm::ready_nodes, fail, failure, finding, ok, warn};
 use crate::{
@@ -45,6 +48,7 @@ pub(crate) async fn collect(agent: &Agent) -> Result<Vec<Check>, ApiError> {
         .into_iter()
         .filter(|(_, is_present)| *is_present);
     let (access, ready) = (&access, &ready_nodes(agent, &access).await);
+    let observed = &OnceCell::new();
     let asking = stream::iter(present).map(|(node, _)| async move {
         let findings = if node.id == access.local.node {
             findings(agent).await
@@ -56,9 +60,12 @@ pub(crate) async fn collect(agent: &Agent) -> Result<Vec<Check>, ApiError> {
                     "run `overlay doctor` there",
                 )]
             };
-            timeout_at(deadline, ask(access, &node, ready.contains(&node.id)))
-                .await
-                .unwrap_or_else(late)
+            timeout_at(
+                deadline,
+                ask(access, &node, ready.contains(&node.id), observed),
+            )
+            .await
+            .unwrap_or_else(late)
         };
         let named = |check| Check {
             node: Some(node.hostname.clone()),
@@ -94,7 +101,13 @@ async fn findings(agent: &Agent) -> Vec<Check> {
     }
 }
 
-async fn ask(access: &Access, node: &Member, is_ready_in_docker: bool) -> Vec<Check> {
+/// `observed` is shared by all nodes that do not answer, because filling it takes a request to each manager.
+async fn ask(
+    access: &Access,
+    node: &Member,
+    is_ready_in_docker: bool,
+    observed: &OnceCell<Vec<NodeInfo>>,
+) -> Vec<Check> {
     let port = node.gossip.port();
     let remedy = format!(
         "run `overlay doctor` there, and check that port {port} is open for UDP and TCP in both directions"
@@ -111,11 +124,9 @@ async fn ask(access: &Access, node: &Member, is_ready_in_docker: bool) -> Vec<Ch
     if let Some(findings) = access.questions.ask_until_done(node.id, question).await {
         return findings;
     }
-    let observed = observed_nodes(access)
-        .await
-        .into_iter()
-        .find(|it| it.id == node.id);
-    let version = observed.and_then(|it| it.description.engine_version);
+    let nodes = observed.get_or_init(|| observed_nodes(access)).await;
+    let described = nodes.iter().find(|it| it.id == node.id);
+    let version = described.and_then(|it| it.description.engine_version.as_deref());
     // 0.1.0 names no version, and is never linked to Docker's nodes.
     vec![
         if version.map_or(is_ready_in_docker, |it| it == env!("CARGO_PKG_VERSION")) {

@@ -50,6 +50,7 @@ use tokio::time::timeout;
 pub(crate) use self::bridge::{SOURCE_CHECK_ADVICE, spoofed_packets};
 use crate::{
     agent::{Agent, docker::Records},
+    host_network::port_users::Listeners,
     member::{Plane, how_to_join},
     owner::{self, Owner},
     problems::{Kind, Listed},
@@ -114,8 +115,11 @@ async fn local_checks(agent: &Agent) -> Result<Vec<Check>, ApiError> {
         DockerUse::read(agent)
     );
     let mut checks = checks?;
-    let used = status::limits::all(&plane.shared, &docker);
-    checks.extend(limits::nearly_full(&used, docker.waiting));
+    let nearly_full = agent.blocking(move |shared| {
+        let used = status::limits::all(shared, &docker);
+        Ok(limits::nearly_full(&used, docker.waiting))
+    });
+    checks.extend(nearly_full.await?);
     checks.extend(integrations(agent).await);
     Ok(checks)
 }
@@ -184,7 +188,7 @@ fn this_host(
     names: &[Names],
     ports: Option<ClusterPorts>,
 ) -> Vec<Check> {
-    let mut checks = Vec::new();
+    let (mut checks, listeners) = (Vec::new(), Listeners::default());
     checks.extend(host::kernel(shared));
     checks.extend(interface_counters::received(shared));
     checks.push(host::jit());
@@ -207,7 +211,7 @@ fn this_host(
     checks.extend(direct_routing::checks(shared));
     checks.extend(underlay::ipsec(shared));
     checks.push(underlay::ports(shared));
-    checks.extend(taken_ports::check(shared));
+    checks.extend(taken_ports::check(shared, &listeners));
     checks.extend(underlay::port_addresses(shared));
     checks.extend(underlay::mtus(shared));
     checks.extend(subnets::overlaps(shared));
@@ -225,7 +229,7 @@ fn this_host(
     checks.push(names::server(shared));
     checks.push(names::resolvers(shared));
     checks.extend(names::containers(shared));
-    checks.extend(rules::firewall(shared, ports));
+    checks.extend(rules::firewall(shared, ports, &listeners));
     // Another check reports maps that cannot be opened.
     let uses = map_uses(&shared.pins, &shared.settings.limits).unwrap_or_default();
     let status = status::local::status(shared, &uses);

@@ -10,21 +10,21 @@ use overlay_model::{Protocol, PublishMode, PublishedPort};
 
 use super::{fail, some_of};
 use crate::{
-    host_network::port_users::{listeners, owners},
+    host_network::port_users::{Listeners, owners},
     shared::Shared,
 };
 
 /// These only keep others from the port.
 const OF_DOCKER: [&str; 2] = ["dockerd", "docker-proxy"];
 
-pub(super) fn check(shared: &Shared) -> Option<Check> {
+pub(super) fn check(shared: &Shared, listeners: &Listeners) -> Option<Check> {
     let zone = shared.names.zone();
     let services = zone.view().services.values().filter(|it| it.is_of_docker());
     let ports = services.flat_map(|service| service.ports.iter().map(|port| (&service.name, port)));
     let protocols: BTreeSet<Protocol> = ports.clone().map(|(_, port)| port.protocol).collect();
     let mut taken = BTreeMap::new();
     for protocol in protocols {
-        for socket in listeners(protocol) {
+        for socket in listeners.of(protocol) {
             let mut ports = ports.clone().filter(|(_, port)| port.protocol == protocol);
             if let Some((service, _)) = ports.find(|(_, port)| covers(port, socket.address)) {
                 let port = socket.address.port();

@@ -1,6 +1,7 @@
 //! Finds the process or device that uses a port.
 
 use std::{
+    cell::OnceCell,
     collections::BTreeMap,
     fmt, fs,
     net::SocketAddr,
@@ -155,6 +156,23 @@ fn sockets(protocol: Protocol) -> impl Iterator<Item = BoundSocket> {
 /// The sockets that wait for clients, in the calling thread's namespace.
 pub(crate) fn listeners(protocol: Protocol) -> Vec<BoundSocket> {
     sockets(protocol).filter(|it| !it.has_peer).collect()
+}
+
+/// The [`listeners`] of each protocol, read at most once. The kernel's tables have a line for every connection.
+#[derive(Debug, Default)]
+pub(crate) struct Listeners {
+    tcp: OnceCell<Vec<BoundSocket>>,
+    udp: OnceCell<Vec<BoundSocket>>,
+}
+
+impl Listeners {
+    pub(crate) fn of(&self, protocol: Protocol) -> &[BoundSocket] {
+        match protocol {
+            Protocol::Tcp => self.tcp.get_or_init(|| listeners(protocol)),
+            Protocol::Udp => self.udp.get_or_init(|| listeners(protocol)),
+            Protocol::Sctp => &[],
+        }
+    }
 }
 
 /// What a descriptor of a socket links to.

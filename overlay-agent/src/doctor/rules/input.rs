@@ -24,7 +24,7 @@ use crate::{
         GATEWAY_NAME,
         docker_ranges::{BRIDGES, bridge},
         front, host_address,
-        port_users::listeners,
+        port_users::Listeners,
     },
 };
 
@@ -37,6 +37,7 @@ const BRIDGE: &str = BRIDGES[0];
 pub(super) fn checks(
     rules: &Rules<'_>,
     pools: TransitPools,
+    listeners: &Listeners,
     doubts: &mut Doubts,
 ) -> Option<Vec<Check>> {
     let pool = pools
@@ -45,7 +46,7 @@ pub(super) fn checks(
     let host = bridge(&mut Socket::open().ok()?, BRIDGE).ok()??;
     let mut servers = BTreeSet::new();
     for protocol in [Protocol::Tcp, Protocol::Udp] {
-        for socket in listeners(protocol) {
+        for socket in listeners.of(protocol) {
             let ip = socket.address.ip();
             let ip = if ip.is_unspecified() { host.addr() } else { ip };
             if ip.is_ipv4() && !ip.is_loopback() {

@@ -33,6 +33,7 @@ use crate::{
         docker_gateway,
         firewall::{DOCKER_USER, Firewall, legacy_listings, listing::Ruleset, listings},
         front, host_address, is_own_table, nft_text, nft_text_with_sets,
+        port_users::Listeners,
     },
     shared::Shared,
 };
@@ -69,7 +70,11 @@ struct Requirement<'a> {
     packet: Packet<'a>,
 }
 
-pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Check> {
+pub(crate) fn firewall(
+    shared: &Shared,
+    cluster: Option<ClusterPorts>,
+    listeners: &Listeners,
+) -> Vec<Check> {
     let Some(ruleset) = foreign_rules() else {
         let detail = "cannot tell whether a firewall rule blocks overlay traffic, because nft does not list the rules";
         return vec![warn(
@@ -116,7 +121,7 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
     let at_host = shared
         .transit_pools()
         .filter(|_| !is_egress_dockers)
-        .and_then(|pools| input::checks(&rules, pools, &mut doubts));
+        .and_then(|pools| input::checks(&rules, pools, listeners, &mut doubts));
     checks.extend(at_host.into_iter().flatten());
     let pools = shared.transit_pools().filter(|_| has_ports);
     checks.extend(pools.and_then(|pools| input::loopback(&rules, pools, &mut doubts)));
