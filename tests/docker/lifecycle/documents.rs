@@ -183,18 +183,21 @@ fn traefik_serves_a_stack_and_sees_its_clients() {
     // Traefik now logs its clients, and serves containers, too.
     scene.sh(A, "cd /root; sed -i 's/.*swarm.network=public/&\\n      - --accesslog\\n      - --providers.docker.exposedbydefault=false/' proxy.yaml
         docker stack deploy --compose-file proxy.yaml proxy");
-    for (name, port) in [
-        ("bare", ""),
-        (
-            "told",
-            "--label traefik.http.services.told.loadbalancer.server.port=80",
-        ),
-    ] {
+    let run = |name: &str, options: &str| {
         scene.sh(A, &format!(
             "docker run --detach --name {name} --network public --expose 80 --label traefik.enable=true \
-            --label 'traefik.http.routers.{name}.rule=Host(`{name}`)' {port} box:1"
+            --label 'traefik.http.routers.{name}.rule=Host(`{name}`)' {options} box:1"
         ));
-    }
+    };
+    // Docker lists the exposed ports of a container on its own gateway, and none on the agent's.
+    run("listed", "");
+    await_status(B, "listed", "200");
+    scene.sh(A, "echo 'outside: {gateway: overlay}' >>/etc/overlay/agent.yaml; systemctl restart overlay-agent");
+    run("bare", "");
+    run(
+        "told",
+        "--label traefik.http.services.told.loadbalancer.server.port=80",
+    );
     await_status(B, "told", "200");
     await_status(B, "bare", "404");
     let log = "docker logs $(docker ps --quiet --latest --filter name=proxy_traefik) 2>&1";
@@ -202,28 +205,33 @@ fn traefik_serves_a_stack_and_sees_its_clients() {
     scene.await_success(A, &format!("{log} | grep bare | grep 'port is missing'"));
     let warnings = "overlay doctor | grep 'port is missing'";
     scene.await_success(A, &format!("{warnings} | grep bare"));
-    assert!(!scene.sh(A, warnings).contains("told"));
+    let warned = scene.sh(A, warnings);
+    assert!(
+        !warned.contains("told") && !warned.contains("listed"),
+        "{warned}"
+    );
 }
 
 #[test]
 #[ignore = "`cargo xtask test package` makes the package"]
 fn containers_and_a_compose_project_run_without_dockers_swarm() {
-    let (scene, readme) = installed();
+    let (scene, _) = installed();
+    let guide = Document::read("docs/without-swarm/cluster.md");
 
     let printed = scene.sh(
         A,
-        &readme.says("overlay swarm init --advertise-addr 192.0.2.1"),
+        &guide.says("overlay swarm init --advertise-addr 192.0.2.1"),
     );
     scene.sh(B, join_command(&printed).expect("a command"));
-    scene.sh(A, &readme.says("overlay network create --attachable blue"));
+    scene.sh(A, &guide.says("overlay network create --attachable blue"));
     start(
         &scene,
         A,
-        &readme.says("overlay run --network blue --name web -- sleep 600"),
+        &guide.says("overlay run --network blue --name web -- sleep 600"),
     );
     scene.await_success(
         B,
-        &readme.says("overlay run --network blue -- ping -c 1 web"),
+        &guide.says("overlay run --network blue -- ping -c 1 web"),
     );
 
     let project = Document::example(&scene, "compose.yaml");
