@@ -15,9 +15,6 @@ const ANSWERS: [&str; 4] = [
     "consumed",
 ];
 
-/// The drops as which releases before 0.5.0 count `consumed` packets.
-const CHATTER: [&str; 3] = ["multicast", "neighbour-ignored", "own-address-check"];
-
 /// Packets by the name of their walk, and by the reason for a drop; zeros are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
@@ -76,9 +73,9 @@ impl Counters {
         without(&self.walks, &ANSWERS)
     }
 
-    /// Drops that a normal container does not cause.
+    /// All drops. A normal container causes none.
     pub fn losses(&self) -> Vec<(&str, u64)> {
-        without(&self.drops, &CHATTER)
+        without(&self.drops, &[])
     }
 }
 
@@ -140,7 +137,7 @@ mod tests {
         };
         let after = Counters {
             walks: counts(&[("local", 5), ("encapsulated", 3), ("arp-answered", 2)]),
-            drops: counts(&[("multicast", 1), ("no-route", 2)]),
+            drops: counts(&[("no-route", 2)]),
         };
 
         let counted = after.since(&before);

@@ -237,25 +237,9 @@ pub fn processes_inside(names: &[String]) -> Result<Vec<u32>> {
         .filter_map(|name| fs::metadata(Path::new(DIRECTORY).join(name)).ok())
         .map(|file| (file.dev(), file.ino()))
         .collect();
-    let mut pids = Vec::new();
-    for entry in fs::read_dir("/proc").context("listing processes")? {
-        let entry = entry.context("listing processes")?;
-        let Some(pid) = entry
-            .file_name()
-            .to_str()
-            .and_then(|name| name.parse::<u32>().ok())
-        else {
-            continue;
-        };
-        // The process may have ended since the listing.
-        let Ok(namespace) = fs::metadata(entry.path().join("ns/net")) else {
-            continue;
-        };
-        if wanted.contains(&(namespace.dev(), namespace.ino())) {
-            pids.push(pid);
-        }
-    }
-    Ok(pids)
+    crate::process::find(|process| {
+        fs::metadata(process.join("ns/net")).is_ok_and(|it| wanted.contains(&(it.dev(), it.ino())))
+    })
 }
 
 fn bind_new_namespace(path: &Path) -> Result<()> {

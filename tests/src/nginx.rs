@@ -139,16 +139,12 @@ impl Nginx {
 /// Kills the tasks whose files are in a session's `directory`. Their namespaces have no names, so they would outlive the session.
 pub(crate) fn kill_all(directory: &Path) -> Result<()> {
     let prefix = format!("\0-c\0{}/nginx-", directory.display());
-    for entry in fs::read_dir("/proc")
-        .context("listing processes")?
-        .flatten()
-    {
-        let pid = entry.file_name().to_str().and_then(|it| it.parse().ok());
-        let arguments = fs::read_to_string(entry.path().join("cmdline")).unwrap_or_default();
-        if let Some(pid) = pid.filter(|_| arguments.contains(&prefix)) {
-            // It may have ended since the listing.
-            drop(process::signal(pid, Signal::SIGKILL));
-        }
+    let is_ours = |process: &Path| {
+        fs::read_to_string(process.join("cmdline")).is_ok_and(|it| it.contains(&prefix))
+    };
+    for pid in process::find(is_ours)? {
+        // It may have ended since the listing.
+        drop(process::signal(pid, Signal::SIGKILL));
     }
     Ok(())
 }

@@ -4,7 +4,7 @@
 //! children in order.
 
 use std::{
-    fs::File,
+    fs::{self, File},
     io::{Read, Write},
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
@@ -54,6 +54,19 @@ pub fn feed(command: &mut Command, input: &str) -> Result<String> {
     command.stdin(Stdio::piped());
     let finished = finish(command, Some(input))?;
     succeeded(command, finished)
+}
+
+/// The processes of this machine whose directory in `/proc` satisfies `is_wanted`. A process can end at any time, and its directory
+/// with it.
+pub(crate) fn find(is_wanted: impl Fn(&Path) -> bool) -> Result<Vec<u32>> {
+    let entries = fs::read_dir("/proc")
+        .context("listing processes")?
+        .flatten();
+    let found = entries.filter_map(|entry| {
+        let pid = entry.file_name().to_str()?.parse().ok()?;
+        is_wanted(&entry.path()).then_some(pid)
+    });
+    Ok(found.collect())
 }
 
 pub fn signal(pid: u32, signal: Signal) -> Result<()> {

@@ -68,8 +68,7 @@ pub(crate) enum Install {
 ///
 /// When one is missing and may not or cannot be installed; the error names it.
 pub(crate) fn ensure(wanted: &[&str], install: Install) -> Result<()> {
-    check(wanted, install)?;
-    let (unpacked, mut installed): (Vec<_>, Vec<_>) = missing(wanted)?
+    let (unpacked, mut installed): (Vec<_>, Vec<_>) = check(wanted, install)?
         .into_iter()
         .partition(|name| UNPACKED.contains(name));
     if !unpacked.is_empty() && first_unknown(&unpacked).is_some() {
@@ -98,19 +97,19 @@ fn provider(name: &str) -> &str {
     }
 }
 
-/// Fails at once if [`ensure()`] would have to install something, and may not or has no apt.
-pub(crate) fn check(wanted: &[&str], install: Install) -> Result<()> {
-    let describe = |name: &str| match program_of(name) {
+/// Returns the packages that [`ensure()`] would have to install. Fails at once if it may not install them, or has no apt.
+pub(crate) fn check<'a>(wanted: &[&'a str], install: Install) -> Result<Vec<&'a str>> {
+    let describe = |&name: &&str| match program_of(name) {
         Some(program) if program != name => format!("{program} (Debian's {name})"),
         Some(_) | None => name.to_owned(),
     };
-    let missing: Vec<String> = missing(wanted)?.into_iter().map(describe).collect();
+    let missing = missing(wanted)?;
     ensure!(
         missing.is_empty() || install == Install::Allowed && is_on_path("apt-get"),
         "not found: {}; install these and try again",
-        missing.join(", ")
+        missing.iter().map(describe).collect::<Vec<_>>().join(", ")
     );
-    Ok(())
+    Ok(missing)
 }
 
 fn program_of(package: &str) -> Option<&'static str> {

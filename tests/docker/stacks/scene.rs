@@ -193,17 +193,9 @@ impl Scene {
         })
     }
 
-    /// Asks the API of a host's Docker. Its command line would take more processor time than the tasks.
+    /// Asks the API of a host's Docker.
     pub(crate) fn get(&self, place: usize, path: &str) -> Result<Value> {
-        let mut stream = UnixStream::connect(self.hosts[place].below_run("docker.sock"))?;
-        stream.set_read_timeout(Some(LIMIT))?;
-        stream.write_all(format!("GET /{path} HTTP/1.0\r\n\r\n").as_bytes())?;
-        let mut reply = String::new();
-        stream.read_to_string(&mut reply)?;
-        let (_head, body) = reply
-            .split_once("\r\n\r\n")
-            .context("no reply from Docker")?;
-        Ok(serde_json::from_str(body)?)
+        self.hosts[place].ask_docker(path)
     }
 
     /// Puts questions to the program of a task, and returns its findings for each.

@@ -7,6 +7,8 @@ pub mod wear;
 
 use std::{
     fs,
+    io::{Read as _, Write as _},
+    os::unix::net::UnixStream,
     path::{Path, PathBuf},
     process::Command,
     time::Duration,
@@ -14,6 +16,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 pub use self::hosts::{Booted, DOCKER_TREE, Hosts, TREE, join_command};
 use crate::{
@@ -23,6 +26,9 @@ use crate::{
 
 /// How long systemd may take to start everything, on an emulated machine.
 const BOOT: Duration = Duration::from_mins(5);
+
+/// Only ends the wait for a dockerd that hangs.
+const DOCKER_REPLY: Duration = Duration::from_mins(4);
 
 /// Runs its arguments as a script in a control group of its own, named after `$0`, and in new namespaces.
 const ENTER: &str = "mount -t cgroup2 cgroup2 /mnt && mkdir /mnt/$0 && echo $$ >/mnt/$0/cgroup.procs && umount /mnt && \
@@ -120,6 +126,20 @@ impl Debian {
     /// The same for any file, relative to the host's root.
     pub fn path(&self, file: &str) -> PathBuf {
         format!("/proc/{}/root/{file}", self.init).into()
+    }
+
+    /// Gets `path` from the API of this host's Docker. Its command line would take most of a test's CPU time. An error of the API
+    /// is returned as the object that Docker sends.
+    pub fn ask_docker(&self, path: &str) -> Result<Value> {
+        let mut stream = UnixStream::connect(self.below_run("docker.sock"))?;
+        stream.set_read_timeout(Some(DOCKER_REPLY))?;
+        stream.write_all(format!("GET /{path} HTTP/1.0\r\n\r\n").as_bytes())?;
+        let mut reply = String::new();
+        stream.read_to_string(&mut reply)?;
+        let (_head, body) = reply
+            .split_once("\r\n\r\n")
+            .context("no reply from Docker")?;
+        Ok(serde_json::from_str(body)?)
     }
 
     /// The directory with the files that differ from the tree.

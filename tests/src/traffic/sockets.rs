@@ -38,7 +38,8 @@ impl Namespace {
             .ok_or_else(|| io::Error::other(format!("no counter {name}")))
     }
 
-    /// Fails if this namespace repeats a SYN during `connect`. So that may wait long without hiding a loss.
+    /// Fails if this namespace repeats a SYN during `connect`, which can therefore wait long without hiding a loss. The error is not a timeout,
+    /// so that no test takes it for a ban.
     pub fn without_lost_syn<T, E: From<io::Error>>(
         &self,
         connect: impl FnOnce() -> Result<T, E>,
@@ -47,7 +48,7 @@ impl Namespace {
         let before = repeated()?;
         let connected = connect()?;
         if repeated()? != before {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "a SYN was lost").into());
+            return Err(io::Error::other("a SYN was lost").into());
         }
         Ok(connected)
     }

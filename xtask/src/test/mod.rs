@@ -162,7 +162,9 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     let privileged = privileges::check();
     let is_privileged = privileged.is_ok();
     match (privileged, options.which) {
-        (Ok(()), _) => packages::check(&PACKAGES, install)?,
+        (Ok(()), _) => {
+            packages::check(&PACKAGES, install)?;
+        }
         (Err(error), None | Some(Which::Unit)) => {
             eprintln!("warning: only unit tests will run: {error:#}");
             not_run.push(format!("all tests that need root: {error:#}"));

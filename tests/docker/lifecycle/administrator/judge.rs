@@ -50,28 +50,14 @@ pub(super) struct Task {
     address: String,
 }
 
-/// Asks Docker's API. Its command line would take most of the test's processor time.
-fn ask_docker(scene: &Scene, host: usize, path: &str, filters: &Value) -> Result<Value> {
-    let curl = "curl --silent --show-error --fail --get --unix-socket /run/docker.sock";
-    let reply = scene.0[host].sh(&format!(
-        "{curl} --data-urlencode 'filters={filters}' http://docker/{path}"
-    ))?;
-    Ok(serde_json::from_str(&reply)?)
-}
-
 pub(super) fn tasks(scene: &Scene, hosts: &[usize], service: &str) -> Result<Vec<Task>> {
     let filters = json!({"label": [format!("com.docker.swarm.service.name={service}")]});
     let task = |&host: &usize| {
-        let found = ask_docker(scene, host, "containers/json", &filters)?;
+        let found = scene.0[host].ask_docker(&format!("containers/json?filters={filters}"))?;
         let count = found.as_array().map_or(0, Vec::len);
         ensure!(count == 1, "host {host} has {count} tasks of {service}");
         let container = text(&found[0], &["Id"])?[..12].to_owned();
-        let details = ask_docker(
-            scene,
-            host,
-            &format!("containers/{container}/json"),
-            &json!({}),
-        )?;
+        let details = scene.0[host].ask_docker(&format!("containers/{container}/json"))?;
         Ok(Task {
             host,
             container,
@@ -151,7 +137,7 @@ fn ours_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
 /// The node and the container of each task of the stack `old` that Docker has given up.
 fn given_up(scene: &Scene, manager: usize) -> Result<Vec<(String, String)>> {
     let filters = json!({"desired-state": ["shutdown"], "service": ["old_docker", "old_ours"]});
-    let tasks = ask_docker(scene, manager, "tasks", &filters)?;
+    let tasks = scene.0[manager].ask_docker(&format!("tasks?filters={filters}"))?;
     let pair = |task| {
         let container = text(task, &["Status", "ContainerStatus", "ContainerID"]).ok()?;
         Some((
@@ -159,12 +145,10 @@ fn given_up(scene: &Scene, manager: usize) -> Result<Vec<(String, String)>> {
             container.get(..12)?.to_owned(),
         ))
     };
-    Ok(tasks
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(pair)
-        .collect())
+    let Value::Array(tasks) = &tasks else {
+        bail!("could not list Docker's tasks: {tasks}");
+    };
+    Ok(tasks.iter().filter_map(pair).collect())
 }
 
 /// The nodes of those tasks `given_up` that answer at a service's names or at its published port.
