@@ -42,6 +42,12 @@ macro_rules! objects {
 
 /// Docker sends `null` for empty lists and maps, which is the same as leaving them out.
 pub(super) fn read<T: DeserializeOwned>(mut reply: Value) -> Result<T, serde_json::Error> {
+    // The exception: a container's port that is exposed but not published has `null` for its bindings.
+    if let Some(Value::Object(ports)) = reply.pointer_mut("/NetworkSettings/Ports") {
+        for bindings in ports.values_mut().filter(|it| it.is_null()) {
+            *bindings = Value::Array(Vec::new());
+        }
+    }
     remove_nulls(&mut reply);
     serde_json::from_value(reply)
 }

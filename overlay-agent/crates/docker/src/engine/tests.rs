@@ -116,3 +116,20 @@ async fn unknown_values_and_one_unreadable_service_leave_the_others_readable() {
     assert_eq!((web.ports.len(), web.ports[0].published), (1, Some(8080)));
     assert!(services.may_hide("odd") && !services.may_hide("removed"));
 }
+
+#[test]
+fn a_port_that_is_only_exposed_counts_as_listed() {
+    for (ports, is_listed) in [
+        (json!({"80/tcp": null}), true),
+        (json!({}), false),
+        (json!(null), false),
+    ] {
+        let reply = replies::read(json!({"NetworkSettings": {"Ports": ports}})).unwrap();
+
+        assert_eq!(
+            replies::container(reply).has_listed_ports,
+            is_listed,
+            "{ports}"
+        );
+    }
+}
