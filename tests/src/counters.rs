@@ -15,6 +15,9 @@ const ANSWERS: [&str; 4] = [
     "consumed",
 ];
 
+/// A peer that uses the kernel's bridge floods its containers' neighbour discovery, such as router solicitations, at any time.
+const FLOODED: &str = "neighbour-ignored";
+
 /// Packets by the name of their walk, and by the reason for a drop; zeros are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
@@ -73,9 +76,9 @@ impl Counters {
         without(&self.walks, &ANSWERS)
     }
 
-    /// All drops. A normal container causes none.
+    /// The drops that no normal container or peer causes.
     pub fn losses(&self) -> Vec<(&str, u64)> {
-        without(&self.drops, &[])
+        without(&self.drops, &[FLOODED])
     }
 }
 
