@@ -77,6 +77,9 @@ fn deleted_rules_are_back_by_themselves() {
     let scene = Scene::new();
     let guest = scene.guest("one");
     let namespace = scene.host.namespace();
+    // After an attachment, the agent writes its tables once more. A flush in between would leave only the last of them.
+    scene.exchange_all(guest.namespace()).expect("reached");
+    assert_eq!(scene.audit(), [""; 0]);
 
     // As `systemctl restart nftables` does.
     nft(namespace, "flush ruleset").expect("flushed");
