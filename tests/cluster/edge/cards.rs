@@ -143,6 +143,8 @@ fn xdp_serves_clients_of_a_second_card_once_the_first_takes_its_frames() {
         .exec("ethtool", &["-K", "to-a", "gro", "on"])
         .expect("GRO");
     host.overlay(&["audit"]).expect("an audit");
+    // So that none overtakes another, a client's datagrams stay on the slow path until it has paused for two seconds.
+    std::thread::sleep(Duration::from_millis(2100));
 
     assert_eq!(walks(), [false, true]);
     let report = report();
