@@ -140,7 +140,7 @@ mod tests {
         };
         let after = Counters {
             walks: counts(&[("local", 5), ("encapsulated", 3), ("arp-answered", 2)]),
-            drops: counts(&[("no-route", 2)]),
+            drops: counts(&[(FLOODED, 1), ("no-route", 2)]),
         };
 
         let counted = after.since(&before);

@@ -59,10 +59,9 @@ pub fn feed(command: &mut Command, input: &str) -> Result<String> {
 /// The processes of this machine whose directory in `/proc` satisfies `is_wanted`. A process can end at any time, and its directory
 /// with it.
 pub(crate) fn find(is_wanted: impl Fn(&Path) -> bool) -> Result<Vec<u32>> {
-    let entries = fs::read_dir("/proc")
-        .context("listing processes")?
-        .flatten();
-    let found = entries.filter_map(|entry| {
+    let entries = fs::read_dir("/proc").and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let entries = entries.context("listing processes")?;
+    let found = entries.iter().filter_map(|entry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;
         is_wanted(&entry.path()).then_some(pid)
     });
