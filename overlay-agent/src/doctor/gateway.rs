@@ -7,7 +7,11 @@ use overlay_model::{GatewayChoice, HostGateway};
 
 use super::{fail, ok, some_of, warn};
 use crate::{
-    host_network::{GATEWAY_NAME, docker_gateway::NAME as BRIDGE, reliance},
+    host_network::{
+        GATEWAY_NAME,
+        docker_gateway::{self, NAME as BRIDGE},
+        reliance,
+    },
     shared::Shared,
 };
 
@@ -44,15 +48,24 @@ fn relying_rules(shared: &Shared) -> Option<Check> {
         "these rules name {GATEWAY_NAME} or the transit pool, so they do not apply to containers on Docker's gateway: {}",
         some_of(&rules)
     );
+    let subnets = docker_gateway::subnets();
+    let subnets: Vec<String> = subnets.iter().map(ToString::to_string).collect();
+    let subnet = if subnets.is_empty() {
+        "its subnet".to_owned()
+    } else {
+        subnets.join(" or ")
+    };
+    let copy = format!(
+        "keep them, and add copies with {BRIDGE} in place of {GATEWAY_NAME} and {subnet} in place of the pool"
+    );
     if rules.is_empty() {
         None
     } else if shared.settings.outside.gateway.is_some() {
-        let remedy =
-            format!("repeat them for {BRIDGE}, unless they are only meant for the routing mesh");
+        let remedy = format!("{copy}, unless they are only meant for the routing mesh");
         Some(warn(NAME, detail, remedy))
     } else {
         let remedy = format!(
-            "repeat them for {BRIDGE}; or set `outside.gateway: overlay`, then {} and the containers. If they are only meant for \
+            "{copy}; or set `outside.gateway: overlay`, then {} and the containers. If they are only meant for \
              the routing mesh, set `outside.gateway: docker`",
             restart_agent()
         );

@@ -19,6 +19,20 @@ pub(crate) fn subnet() -> Option<IpNet> {
     Some(bridge(&mut Socket::open().ok()?, NAME).ok()??.trunc())
 }
 
+/// Its subnets of both address families; none until Docker has made it.
+pub(crate) fn subnets() -> Vec<IpNet> {
+    let addresses = || {
+        let mut host = Socket::open().ok()?;
+        let bridge = host.find_link(NAME).ok()??;
+        host.addresses(bridge.ifindex).ok()
+    };
+    let addresses = addresses().into_iter().flatten();
+    addresses
+        .filter(|it| !is_link_local(it.address))
+        .filter_map(|it| Some(IpNet::new(it.address, it.prefix_length).ok()?.trunc()))
+        .collect()
+}
+
 /// The host end with this index, if it is a port of the bridge.
 pub(crate) fn port(host: &mut Socket, ifindex: u32) -> Result<Option<Link>, Error> {
     let Some(bridge) = host.find_link(NAME)? else {

@@ -262,6 +262,16 @@ fn a_rule_for_our_gateway_is_reported(scene: &Scene) {
         iptables --insert DOCKER-USER --in-interface docker_gwbridge --destination 203.0.113.9 --jump DROP
         overlay doctor",
     );
+    scene.sh(
+        A,
+        r"pool=$(ip -4 route show dev ovgw | grep -o '^[0-9.]*/[0-9]*')
+        iptables --insert DOCKER-USER --source $pool --destination 203.0.113.10 --jump DROP
+        if overlay doctor >/tmp/doctor; then exit 1; fi
+        grep 203.0.113.10 /tmp/doctor
+        subnet=$(tr -s ' \n' ' ' </tmp/doctor | grep -o '[0-9.]*/[0-9]* in place of the pool' | cut -d' ' -f1)
+        iptables --insert DOCKER-USER --source $subnet --destination 203.0.113.10 --jump DROP
+        overlay doctor",
+    );
 }
 
 fn a_full_bridge_leaves_room_for_dockers_containers(scene: &Scene) {
