@@ -65,6 +65,8 @@ impl Collector {
             return Ok(None);
         };
         let docker = self.docker_use().await;
+        let limits = self.agent.blocking(move |it| Ok(limits::all(it, &docker)));
+        let limits = limits.await?;
         let stats = stats(&self.agent).await?;
         let traffic = totals(&self.agent).await?;
         let service_volumes = self.totals.lock().update(&traffic).clone();
@@ -74,7 +76,7 @@ impl Collector {
             service_volumes,
             endpoints: endpoints(&plane.shared),
             tasks: access.map_or_else(BTreeMap::new, |access| tasks(&plane.shared, access)),
-            limits: limits::all(&plane.shared, &docker),
+            limits,
         }))
     }
 
