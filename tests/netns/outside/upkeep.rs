@@ -1,5 +1,7 @@
 //! The agent repairs the external access, which also works while no agent runs.
 
+use std::collections::BTreeSet;
+
 use overlay_tests::eventually;
 
 use super::*;
@@ -88,6 +90,33 @@ fn deleted_rules_are_back_by_themselves() {
     let is_back = || nft(namespace, "list chain ip6 overlay hide").is_ok();
     eventually(TIMEOUT, "is back", is_back);
     scene.exchange_all(guest.namespace()).expect("reached");
+}
+
+#[test]
+fn rules_that_are_deleted_again_during_their_repair_are_back_by_themselves() {
+    // The agent writes one table after the other, so the second flush nearly always falls between two of them.
+    const INTERRUPT: &str = "nft flush ruleset; until nft list table ip overlay >/dev/null 2>&1; do :; done; nft flush ruleset";
+    let scene = Scene::new();
+    let guest = scene.guest("one");
+    let namespace = scene.host.namespace();
+    let tables = || {
+        let listing = namespace.exec("nft", &["list", "tables"]).expect("a list");
+        let own = listing.lines().filter(|it| it.contains("overlay"));
+        own.map(str::to_owned).collect::<BTreeSet<_>>()
+    };
+    assert_eq!(scene.audit(), [""; 0]);
+    let (all, limit) = (tables(), TIMEOUT.as_secs().to_string());
+
+    for _ in 0..8 {
+        namespace
+            .exec("timeout", &[&limit, "sh", "-ec", INTERRUPT])
+            .expect("flushed twice");
+
+        eventually(TIMEOUT, "all tables are back", || tables() == all);
+    }
+
+    scene.exchange_all(guest.namespace()).expect("reached");
+    assert_eq!(scene.audit(), [""; 0]);
 }
 
 #[test]
