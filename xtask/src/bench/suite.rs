@@ -253,9 +253,7 @@ fn bars(report: &Report, options: &Options) -> Vec<Bar> {
         let place = match baseline.split_once('-') {
             Some((_, "encrypted")) => "encrypted",
             Some(_) if case.location == Location::Remote => "through a virtual IP",
-            None if options.gro && case.location == Location::Remote => {
-                "card without tunnel offload"
-            }
+            None if options.gro && case.location == Location::Remote => "imitated NIC without TSO",
             None if options.plain_tso => "imitated NIC with plain TSO",
             None if options.virtio => "emulated virtio NIC",
             Some(_) | None => place,

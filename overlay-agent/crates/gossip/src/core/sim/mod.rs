@@ -1,6 +1,6 @@
 //! Many nodes in virtual time: loss, delay, splits, crashes, restarts, joins, moves.
 //!
-//! `cargo test --release -p overlay-agent gossip::core::sim -- --nocapture` prints the figures. Sizes are
+//! `cargo test --release -p overlay-gossip core::sim -- --nocapture` prints the figures. Sizes are
 //! small by default; these variables set them: `OVERLAY_SIM_NODES`, `_ENDPOINTS`, `_SHARE` and
 //! `_NETWORKS` (joins), `_HISTORIES` and `_FIRST` (random histories), `_ROUNDS` (25 nodes), `_SPLITS`,
 //! `_ROWS` (one exchange).
