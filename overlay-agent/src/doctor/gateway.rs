@@ -43,6 +43,9 @@ pub(super) fn checks(shared: &Shared) -> Vec<Check> {
 
 fn relying_rules(shared: &Shared) -> Option<Check> {
     let rules = reliance::rules(shared.transit_pools()?);
+    if rules.is_empty() {
+        return None;
+    }
     let rules: Vec<String> = rules.iter().map(|rule| format!("`{rule}`")).collect();
     let detail = format!(
         "these rules name {GATEWAY_NAME} or the transit pool, so they do not apply to containers on Docker's gateway: {}",
@@ -58,9 +61,7 @@ fn relying_rules(shared: &Shared) -> Option<Check> {
     let copy = format!(
         "keep them, and add copies with {BRIDGE} in place of {GATEWAY_NAME} and {subnet} in place of the pool"
     );
-    if rules.is_empty() {
-        None
-    } else if shared.settings.outside.gateway.is_some() {
+    if shared.settings.outside.gateway.is_some() {
         let remedy = format!("{copy}, unless they are only meant for the routing mesh");
         Some(warn(NAME, detail, remedy))
     } else {

@@ -7,7 +7,7 @@ use overlay_kernel::netlink::{Error, Link, Namespace, Socket};
 use overlay_model::{Attachment, BridgePort, is_link_local};
 
 use super::{
-    docker_ranges::{BRIDGES, bridge},
+    docker_ranges::{self, BRIDGES, bridge},
     foreign::CLOSED,
     routes,
 };
@@ -21,16 +21,10 @@ pub(crate) fn subnet() -> Option<IpNet> {
 
 /// Its subnets of both address families; none until Docker has made it.
 pub(crate) fn subnets() -> Vec<IpNet> {
-    let addresses = || {
-        let mut host = Socket::open().ok()?;
-        let bridge = host.find_link(NAME).ok()??;
-        host.addresses(bridge.ifindex).ok()
-    };
-    let addresses = addresses().into_iter().flatten();
-    addresses
-        .filter(|it| !is_link_local(it.address))
-        .filter_map(|it| Some(IpNet::new(it.address, it.prefix_length).ok()?.trunc()))
-        .collect()
+    let addresses = Socket::open().and_then(|mut host| docker_ranges::addresses(&mut host, NAME));
+    let addresses = addresses.unwrap_or_default().into_iter();
+    let routable = addresses.filter(|it| !is_link_local(it.addr()));
+    routable.map(|it| it.trunc()).collect()
 }
 
 /// The host end with this index, if it is a port of the bridge.

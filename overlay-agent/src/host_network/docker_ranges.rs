@@ -57,12 +57,18 @@ pub(super) fn settings() -> Value {
 
 /// The first IPv4 address of a bridge, with its prefix length.
 pub(crate) fn bridge(socket: &mut Socket, name: &str) -> Result<Option<IpNet>, Error> {
+    let mut addresses = addresses(socket, name)?.into_iter();
+    Ok(addresses.find(|it| it.addr().is_ipv4()))
+}
+
+/// The addresses of a bridge, with their prefix lengths; none if it does not exist.
+pub(super) fn addresses(socket: &mut Socket, name: &str) -> Result<Vec<IpNet>, Error> {
     let Some(link) = socket.find_link(name)? else {
-        return Ok(None);
+        return Ok(Vec::new());
     };
-    let mut addresses = socket.addresses(link.ifindex)?.into_iter();
-    let first = addresses.find(|it| it.address.is_ipv4());
-    Ok(first.and_then(|it| IpNet::new(it.address, it.prefix_length).ok()))
+    let addresses = socket.addresses(link.ifindex)?.into_iter();
+    let addresses = addresses.filter_map(|it| IpNet::new(it.address, it.prefix_length).ok());
+    Ok(addresses.collect())
 }
 
 /// The names of a bridge's ports. Netlink would send all their attributes and statistics.
