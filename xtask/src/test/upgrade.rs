@@ -16,8 +16,8 @@ use crate::{
     process, workspace,
 };
 
-/// The latest release, 0.5.0.
-pub(super) const LATEST: &str = "32a1cb62";
+/// The latest release, 0.6.0.
+pub(super) const LATEST: &str = "a55b46cd";
 
 /// 0.1.0 with a Debian package.
 const FIRST_PACKAGED: &str = "880d4438";
