@@ -46,13 +46,15 @@ mod tests {
     fn only_a_host_on_which_no_release_has_run_is_undecided() {
         let (new, old) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         Store::open(old.path()).unwrap();
-        let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-32a1cb62");
+        let released =
+            |commit| Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/format-1-{commit}"));
         let own = HostGateway::Overlay;
 
         for (data, expected) in [
             (new.path(), None),
             (old.path(), Some(own)),
-            (&released, Some(own)),
+            (&released("32a1cb62"), Some(own)),
+            (&released("a55b46cd"), Some(HostGateway::Docker)),
         ] {
             Store::has_legacy_addresses(data).unwrap();
 

@@ -348,6 +348,7 @@ mod tests {
             "tests/format-1-132201e9",
             "tests/format-1-04bf3d4a",
             "tests/format-1-32a1cb62",
+            "tests/format-1-a55b46cd",
         ] {
             let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
 
@@ -370,6 +371,7 @@ mod tests {
             "tests/format-1-132201e9",
             "tests/format-1-04bf3d4a",
             "tests/format-1-32a1cb62",
+            "tests/format-1-a55b46cd",
         ] {
             let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
 
@@ -380,6 +382,17 @@ mod tests {
             assert!(router.is_unchecked);
             assert_eq!(router.policy.rules.allow_to.as_deref(), Some("web:80"));
         }
+    }
+
+    #[test]
+    fn the_tasks_of_a55b46cd_keep_dockers_gateway() {
+        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-a55b46cd");
+
+        let found = crate::owner::Store::open(&data).unwrap().load().unwrap();
+
+        let bridged =
+            |it: &&overlay_model::Attachment| it.has_docker_gateway() && it.bridge_port.is_some();
+        assert_eq!(found.iter().filter(bridged).count(), 2);
     }
 
     #[test]

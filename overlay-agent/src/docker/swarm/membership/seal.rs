@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn the_records_since_04bf3d4a_open_with_dockers_token_and_no_other() {
-        for commit in ["04bf3d4a", "32a1cb62"] {
+        for commit in ["04bf3d4a", "32a1cb62", "a55b46cd"] {
             let directory = format!("{}/tests/format-1-{commit}", env!("CARGO_MANIFEST_DIR"));
             let [stored, token] = &["record.json", "docker-token"]
                 .map(|name| std::fs::read_to_string(format!("{directory}/{name}")).unwrap());

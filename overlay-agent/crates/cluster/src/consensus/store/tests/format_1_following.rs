@@ -45,6 +45,11 @@ const RELEASES: &[Release] = &[
         commit: "32a1cb62",
         unlock_key: "SWMKEY-1-V2lyMQupEh7Yxeq0ZdWTZzyzZh8lnwnurO4uUfAlFjM",
     },
+    Release {
+        version: "0.6.0",
+        commit: "a55b46cd",
+        unlock_key: "SWMKEY-1-BXQU5BmLLNjc3tzRBiUvX5MaaWkl0kBgJ7S3i3XCCb4",
+    },
 ];
 
 fn fixture(release: &Release, name: &str) -> PathBuf {
