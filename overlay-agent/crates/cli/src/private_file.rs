@@ -23,7 +23,7 @@ pub(super) fn write(path: &Path, bytes: &[u8], may_replace: bool) -> io::Result<
     let write = || {
         let mut file = overlay_files::create(&unfinished)?;
         file.write_all(bytes)?;
-        file.sync_all()?;
+        overlay_files::sync(&file)?;
         if may_replace {
             fs::rename(&unfinished, &path)
         } else {
@@ -35,7 +35,7 @@ pub(super) fn write(path: &Path, bytes: &[u8], may_replace: bool) -> io::Result<
     // Already gone after a rename.
     drop(fs::remove_file(&unfinished));
     written?;
-    File::open(path.with_file_name("."))?.sync_all()
+    overlay_files::sync(&File::open(path.with_file_name("."))?)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! All writes to a node's files go through this module, so that simulations can fail each of them in turn.
 
-use std::{fs::File, io::Write as _, path::Path};
+use std::path::Path;
 
 #[cfg(test)]
 pub(crate) use faults::{Faults, check};
@@ -21,13 +21,8 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<(), FileError> {
 
 /// Appends to a file that exists. Unless `is_durable`, a power failure may lose the content, or a part of it.
 pub(crate) fn append(path: &Path, content: &[u8], is_durable: bool) -> Result<(), FileError> {
-    let write = || {
-        check(path)?;
-        let mut file = File::options().append(true).open(path)?;
-        file.write_all(content)?;
-        if is_durable { file.sync_data() } else { Ok(()) }
-    };
-    write().map_err(FileError::of("write", path))
+    check(path).map_err(FileError::of("write", path))?;
+    overlay_files::append(path, content, is_durable)
 }
 
 /// Renames a file or a directory durably.

@@ -70,7 +70,7 @@ pub fn replace(path: &Path, unfinished: &Path, content: &[u8]) -> Result<(), Fil
         }
         let mut file = create(unfinished)?;
         file.write_all(content)?;
-        file.sync_all()?;
+        sync(&file)?;
         rename(unfinished, path)
     };
     blocking(write).map_err(|error| {
@@ -78,6 +78,22 @@ pub fn replace(path: &Path, unfinished: &Path, content: &[u8]) -> Result<(), Fil
         drop(remove(unfinished));
         FileError::of("write", path)(error)
     })
+}
+
+/// Appends to a file that exists. Unless `is_durable`, a power failure may lose the content, or a part of it.
+pub fn append(path: &Path, content: &[u8], is_durable: bool) -> Result<(), FileError> {
+    let write = || {
+        let mut file = File::options().append(true).open(path)?;
+        file.write_all(content)?;
+        if is_durable { sync(&file) } else { Ok(()) }
+    };
+    blocking(write).map_err(FileError::of("write", path))
+}
+
+/// Waits until a file or a directory is on the disk.
+#[expect(clippy::disallowed_methods, reason = "this is the one caller")]
+pub fn sync(file: &File) -> io::Result<()> {
+    blocking(|| file.sync_all())
 }
 
 /// Checks that a directory is writable. Nothing is synced, so this is cheap and does not wear out flash memory.
@@ -101,7 +117,7 @@ pub fn create(path: &Path) -> io::Result<File> {
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     blocking(|| {
         fs::rename(from, to)?;
-        File::open(to.with_file_name("."))?.sync_all()
+        sync(&File::open(to.with_file_name("."))?)
     })
 }
 
@@ -173,6 +189,24 @@ mod tests {
         });
 
         assert_eq!(reader.join_all().await, [Some(b"late".to_vec())]);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_while_one_waits_to_append() {
+        let directory = tempfile::tempdir().unwrap();
+        let pipe = directory.path().join("pipe");
+        let made = std::process::Command::new("mkfifo").arg(&pipe).status();
+        assert!(made.unwrap().success());
+
+        let mut writer = JoinSet::new();
+        writer.spawn(async move {
+            let (same, mut reader) = (pipe.clone(), JoinSet::new());
+            reader.spawn(async move { fs::read(same).unwrap() });
+            append(&pipe, b"late", false).unwrap();
+            reader.join_all().await
+        });
+
+        assert_eq!(writer.join_all().await, [[b"late"]]);
     }
 
     #[test]
