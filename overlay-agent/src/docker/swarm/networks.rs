@@ -1,6 +1,10 @@
 //! Gives the cluster the networks of Docker's swarm.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use overlay_api::{ApiError, ErrorKind, types::NodeState};
 use overlay_docker::{
@@ -48,6 +52,8 @@ pub(super) struct SwarmNetworks<'a> {
     pub(super) counterparts: BTreeMap<String, Counterpart>,
     /// All that Docker lists, likewise.
     pub(super) listed: Arc<BTreeMap<String, EngineNetwork>>,
+    /// The identifiers that `bridge` and `host` have in Docker's swarm. Its list of networks leaves them out.
+    predefined: BTreeSet<String>,
     /// Networks of the cluster that Docker's swarm no longer has, and since when.
     gone: BTreeMap<String, Instant>,
     /// Whether it is this manager's [turn](super::copier) to change the cluster.
@@ -60,6 +66,7 @@ impl<'a> SwarmNetworks<'a> {
             common: Networks::new(driver, engine),
             counterparts: BTreeMap::new(),
             listed: Arc::default(),
+            predefined: BTreeSet::new(),
             gone: BTreeMap::new(),
             may_change: true,
         }
@@ -85,6 +92,17 @@ impl<'a> SwarmNetworks<'a> {
         }
     }
 
+    /// Finds out whether a network that Docker does not list is one of its predefined ones.
+    pub(super) async fn look_up(&mut self, id: &str) -> Result<(), EngineError> {
+        let found = self.common.engine.network(id).await?;
+        if found.is_some_and(|it| ["bridge", "host"].contains(&it.name.as_str())) {
+            self.predefined.insert(id.to_owned());
+            self.counterparts
+                .insert(id.to_owned(), Counterpart::Foreign);
+        }
+        Ok(())
+    }
+
     async fn compare(&mut self, networks: &[ClusterNetwork]) -> Result<(), EngineError> {
         let Listed { all, mut ours } = self.common.list().await?;
         if let Err(error) = host_binding::note(&self.common.driver.records, &all.objects) {
@@ -102,8 +120,9 @@ impl<'a> SwarmNetworks<'a> {
         // Docker's swarm lists a network without its driver until it has allocated it.
         let others = all.objects.iter();
         let others = others.filter(|found| !found.driver.is_empty() && !ours.contains(found));
-        self.counterparts = (others.clone())
-            .map(|found| (found.id.clone(), Counterpart::Foreign))
+        self.counterparts = (others.clone().map(|found| &found.id))
+            .chain(&self.predefined)
+            .map(|id| (id.clone(), Counterpart::Foreign))
             .collect();
         for found in &present {
             let mut others = others.clone().filter(|other| other.is_of_swarm);

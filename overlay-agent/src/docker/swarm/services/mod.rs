@@ -140,9 +140,14 @@ impl<'a> Services<'a> {
             unannounced: BTreeSet::new(),
         };
         // Without a leader, Docker listed too few networks.
-        if !self.is_listing || survey.lacks_networks() {
+        if !self.is_listing || !survey.unknown_networks().is_empty() {
             networks.common.invalidate();
             networks.sync().await;
+            for id in survey.unknown_networks() {
+                if !networks.listed.contains_key(id) {
+                    networks.look_up(id).await?;
+                }
+            }
             survey.networks.clone_from(&networks.counterparts);
             survey.listed.clone_from(&networks.listed);
         }

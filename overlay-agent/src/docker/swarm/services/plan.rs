@@ -51,11 +51,13 @@ pub(super) struct Plan {
 }
 
 impl Survey {
-    /// Whether a service is on a network of which nothing is known yet.
-    pub(super) fn lacks_networks(&self) -> bool {
+    /// The networks of services of which nothing is known yet.
+    pub(super) fn unknown_networks(&self) -> BTreeSet<&String> {
         let services = self.services.objects.iter();
-        let mut networks = services.flat_map(|service| service.networks.keys());
-        networks.any(|id| !self.networks.contains_key(id))
+        let networks = services.flat_map(|service| service.networks.keys());
+        networks
+            .filter(|id| !self.networks.contains_key(*id))
+            .collect()
     }
 
     /// Whether a service is, or may be, on a network of this driver.

@@ -224,7 +224,7 @@ fn nothing_is_removed_or_changed_on_partial_knowledge() {
         survey
     };
 
-    assert!(no_networks.lacks_networks());
+    assert!(!no_networks.unknown_networks().is_empty());
     let id = web(1, "", &[]).id;
     for survey in [
         no_networks,
