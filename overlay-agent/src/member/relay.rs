@@ -206,9 +206,9 @@ pub(super) async fn receive(
                 };
                 sent.and_then(|()| swarm_events.send(SwarmEvent::Claims(claims)))
             }
-            Update::Informed => {
+            Update::Informed { complete } => {
                 names.start_answering();
-                Ok(())
+                swarm_events.send(SwarmEvent::Informed(complete))
             }
             Update::Lost { claim, winner, .. } => {
                 warn!(

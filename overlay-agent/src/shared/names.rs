@@ -2,13 +2,16 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem,
     net::{IpAddr, SocketAddr},
     sync::{Arc, OnceLock, atomic::AtomicBool},
     time::{Duration, Instant},
 };
 
 use overlay_dns::{Counters, Endpoint, ListenerErrors, Origin, Servers, Zone};
-use overlay_model::{Claim, ClusterView, DnsCounts, NodeId, OverlayAddress, ServiceId, Vni};
+use overlay_model::{
+    Claim, ClusterView, DnsCounts, NodeId, OverlayAddress, ServiceId, Vni, policy,
+};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -34,6 +37,8 @@ pub(crate) struct Names {
     pub(crate) on_loopback: Mutex<BTreeSet<u64>>,
     /// Under Docker Swarm, whether Docker's resolver has all names of a network. Networks are missing until they were compared.
     pub(crate) in_docker: watch::Sender<BTreeMap<Vni, bool>>,
+    /// The networks that have a network policy, or a service with one.
+    pub(crate) with_policies: watch::Sender<BTreeSet<Vni>>,
     /// Since when the queries of endpoints are held, by their identifiers.
     held: Mutex<BTreeMap<String, Instant>>,
 }
@@ -61,6 +66,7 @@ impl Default for Names {
             has_loopback: AtomicBool::default(),
             on_loopback: Mutex::default(),
             in_docker: watch::Sender::default(),
+            with_policies: watch::Sender::default(),
             held: Mutex::default(),
         }
     }
@@ -104,6 +110,15 @@ impl Names {
     /// Applies the managers' view.
     pub(crate) fn view(&self, view: &Arc<ClusterView>) {
         self.change(|zone| zone.set_view(view));
+        let networks = view.networks.iter();
+        let networks = networks.filter(|(_, it)| policy::is_in_options(&it.options));
+        let services = view.services.values();
+        let services = services.filter(|it| policy::is_in_labels(&it.labels));
+        let found: BTreeSet<Vni> = (networks.map(|(vni, _)| *vni))
+            .chain(services.flat_map(|it| it.networks.keys().copied()))
+            .collect();
+        self.with_policies
+            .send_if_modified(|known| mem::replace(known, found) != *known);
     }
 
     /// Applies claims of other nodes.

@@ -65,6 +65,8 @@ pub(crate) enum SwarmEvent {
     Failed(BTreeSet<NodeId>),
     /// Winning claims of other nodes that changed; `None`: no node claims the address any more.
     Claims(Vec<(OverlayAddress, Option<(NodeId, Claim)>)>),
+    /// The gossip has reported what another node knows, and in these networks the claims of all nodes.
+    Informed(BTreeSet<Vni>),
     /// Another node's claim has won the address of a local endpoint.
     Lost(OverlayAddress, NodeId),
     /// Nodes that may have failed.
@@ -146,6 +148,8 @@ struct Batch {
     has_detached: bool,
     moved: Vec<(OverlayAddress, Option<Exact>)>,
     identities: IdentityChanges,
+    /// See [`SwarmEvent::Informed`].
+    complete: Option<BTreeSet<Vni>>,
     /// Endpoints to isolate, with the reason.
     lost: Vec<(OverlayAddress, String)>,
     /// Answers to send afterwards.
@@ -302,6 +306,7 @@ impl<L: Leases> Controller<L> {
                 self.cluster.set_failed(failed);
                 self.batch.is_new_plan = true;
             }
+            SwarmEvent::Informed(complete) => self.batch.complete = Some(complete),
             SwarmEvent::Suspects(suspects) => self.cluster.set_suspects(suspects),
             SwarmEvent::Checked(endpoint, state) => {
                 if self.endpoints.has(&endpoint) {
@@ -439,6 +444,13 @@ impl<L: Leases> Controller<L> {
         self.update_subscriptions(&present | &self.cluster.published());
         self.claim(touched.values());
         batch.answers.into_iter().for_each(|answer| answer());
+        // Last, so that the owner has the tasks that were announced.
+        let is_complete = batch.complete.map(|it| it.is_superset(&self.subscribed));
+        let (view, this) = (self.cluster.view(), self.cluster.this());
+        if let Some(awaited) = is_complete.and_then(|it| self.inherited.inform(it, view, this)) {
+            let forget = self.commands.send(Command::ForgetInherited(awaited));
+            forget.await.map_err(|_closed| Stopping)?;
+        }
         Ok(())
     }
 

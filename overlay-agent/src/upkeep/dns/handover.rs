@@ -25,7 +25,11 @@ pub(super) fn must_wait(shared: &Shared, namespace: NamespaceId) -> Option<bool>
             .foreign
             .iter()
             .any(|(position, _)| *position < order.position);
-        if !shared.settings.docker.is_for_swarm || !endpoint.is_dockers || has_other_order {
+        // It also ignores network policies, and would name addresses that refuse the container.
+        let has_policy = !endpoint.policy.rules.is_empty()
+            || shared.names.with_policies.borrow().contains(&endpoint.vni);
+        let is_known = shared.settings.docker.is_for_swarm && endpoint.is_dockers;
+        if !is_known || has_other_order || has_policy {
             return Some(true);
         }
         match shared.names.in_docker.borrow().get(&endpoint.vni) {

@@ -274,6 +274,7 @@ impl Server {
     async fn store_while_needed(&self, sockets: &Sockets) -> io::Result<Infallible> {
         let (shared, listener) = (&self.containers.0, Listener::Loopback(self.cookie));
         let mut in_docker = shared.names.in_docker.subscribe();
+        let mut with_policies = shared.names.with_policies.subscribe();
         loop {
             match must_wait(shared, self.namespace) {
                 Some(true) if !listener.is_stored() => listener.store(sockets)?,
@@ -282,6 +283,7 @@ impl Server {
             }
             tokio::select! {
                 _ = in_docker.changed() => {}
+                _ = with_policies.changed() => {}
                 () = self.networks_changed.notified() => {}
             }
         }

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_model::NodeId;
+use overlay_model::{NodeId, Vni};
 use rand::{RngExt, seq::IndexedRandom};
 
 use super::{
@@ -80,6 +80,21 @@ impl Gossip {
             Topic::Attendance => false,
             Topic::Network(vni) => self.attendees(*vni).all(|node| node == self.settings.node),
         })
+    }
+
+    /// The networks of this node in which no claim of any of these nodes can be missing.
+    pub fn complete_networks(&self, nodes: &[NodeId]) -> BTreeSet<Vni> {
+        let networks = self.table.attended().filter_map(|topic| match topic {
+            Topic::Attendance => None,
+            Topic::Network(vni) => Some(vni),
+        });
+        networks
+            .filter(|vni| {
+                nodes
+                    .iter()
+                    .all(|node| self.table.knows_claims_of(*node, *vni))
+            })
+            .collect()
     }
 
     /// Starts exchanges for the topics that this node has to learn.

@@ -59,9 +59,12 @@ pub enum Update {
     /// What has changed in [`Observed`] since the last time. Changes that have not been read yet are merged, so a slow
     /// reader gets few large changes instead of many small ones.
     Changed(Changes),
-    /// The changes so far include the claims in all networks that this node started with. Comes once, and only if the
-    /// other nodes answer.
-    Informed,
+    /// Each network that this node takes part in has been compared with another node. Comes after the start, and again after this node
+    /// has joined further networks, but only if the other nodes answer.
+    Informed {
+        /// The networks for which the changes so far include the claims of all members.
+        complete: BTreeSet<Vni>,
+    },
     /// A claim of this node lost its address and has been withdrawn.
     Lost {
         claim: Claim,

@@ -69,7 +69,7 @@ struct Running {
     /// Whether the core has changes that have not been reported.
     changed: bool,
     lost: VecDeque<Update>,
-    /// Whether [`Update::Informed`] has been sent.
+    /// Whether [`Update::Informed`] has been sent since this node has joined its last network.
     has_informed: bool,
 }
 
@@ -179,6 +179,7 @@ impl Running {
             Command::Attend(vni, reply) => {
                 self.presence.stay(vni);
                 core.attend(vni, now, effects);
+                self.has_informed = false;
                 reply.send(()).is_ok()
             }
             Command::LeaveNetwork(vni, reply) => {
@@ -380,19 +381,24 @@ impl Running {
         });
     }
 
-    /// Lost claims first: the agent must stop using an address before it learns which node has it.
     fn is_newly_informed(&self) -> bool {
         // The members include this node.
         !self.has_informed && (self.owner.members.len() <= 1 || self.owner.core.is_informed())
     }
 
+    /// Lost claims first: the agent must stop using an address before it learns which node has it.
     fn send_update(&mut self) {
         let update = self.lost.pop_front().or_else(|| {
             std::mem::take(&mut self.changed)
                 .then(|| Update::Changed(self.owner.core.take_changes()))
         });
-        let update = update.or_else(|| self.is_newly_informed().then_some(Update::Informed));
-        self.has_informed |= update == Some(Update::Informed);
+        let update = update.or_else(|| {
+            let Owner { core, members, .. } = &self.owner;
+            self.is_newly_informed().then(|| Update::Informed {
+                complete: core.complete_networks(&Vec::from_iter(members.keys().copied())),
+            })
+        });
+        self.has_informed |= matches!(update, Some(Update::Informed { .. }));
         if let Some(update) = update
             && self.owner.updates.try_send(update).is_err()
         {

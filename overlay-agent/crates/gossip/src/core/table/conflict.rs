@@ -89,7 +89,7 @@ impl Table {
     }
 
     /// Whether no claim of a node in a network can be missing here.
-    fn knows_claims_of(&self, node: NodeId, vni: Vni) -> bool {
+    pub(in crate::core) fn knows_claims_of(&self, node: NodeId, vni: Vni) -> bool {
         let topic = Topic::Network(vni);
         let stream = self.ledger(topic).and_then(|ledger| ledger.stream(node));
         node == self.this

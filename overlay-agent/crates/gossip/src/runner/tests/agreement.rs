@@ -139,7 +139,7 @@ async fn of_two_claims_the_loser_is_informed() {
     loop {
         let update = timeout(TIMEOUT, nodes[0].updates.recv()).await.unwrap();
         match update.unwrap() {
-            Update::Changed(_) | Update::Informed => {}
+            Update::Changed(_) | Update::Informed { .. } => {}
             Update::Lost {
                 claim: lost,
                 winner,
