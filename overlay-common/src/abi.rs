@@ -144,6 +144,8 @@ pub mod map {
     pub const LAN: &str = "LAN";
     /// `u64` namespace cookie → `Namespace`.
     pub const NAMESPACE: &str = "NAMESPACE";
+    /// `ReplyKey` → `ReplyPath`.
+    pub const REPLY_PATH: &str = "REPLY_PATH";
     /// `OriginalDestinationKey` → `OriginalDestination`: what processes asked for, by redirected socket.
     pub const ORIGINAL_DESTINATION: &str = "BELIEVED";
     /// `Reason` → `Count` per CPU.
@@ -215,7 +217,7 @@ pub mod map {
     pub const DIRECT_PATH: &str = "DIRECT_PATH";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 57] = [
+    pub const ALL: [&str; 58] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -273,6 +275,7 @@ pub mod map {
         BRIDGE_PORT,
         DIRECT_SUBNET,
         DIRECT_PATH,
+        REPLY_PATH,
     ];
 }
 

@@ -24,6 +24,7 @@ pub mod node;
 pub mod peer;
 pub mod policy;
 pub mod reason;
+pub mod reply;
 pub mod route;
 pub mod service;
 pub mod socket;

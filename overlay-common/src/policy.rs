@@ -25,8 +25,8 @@ shared! {
         pub published: u64,
         /// The host end of the container's endpoint whose policy and counters apply.
         pub endpoint: u32,
-        /// Zero.
-        pub _reserved: u32,
+        /// The last four bytes of the container's Ethernet address on the bridge, or zeros if that is not known.
+        pub mac_end: [u8; 4],
     }
 
     /// Value of `IDENTITY`, keyed by an address in a network: the names by which rules know it.

@@ -246,6 +246,17 @@ fn run_at_bridge_port(
     let Ok((slots, _)) = (unsafe { state::borrow() }) else {
         return TC_ACT_SHOT;
     };
+    if hook == Hook::FromBridged {
+        let length = frame.0.length();
+        match hook::bridged::take_reply(&mut frame, slots) {
+            Ok(verdict) if verdict.delivery == Delivery::Pass => {}
+            Ok(verdict) => return carry_out(&mut frame, verdict, hook, length),
+            Err(reason) => {
+                report::drop(&frame, reason, hook, length);
+                return TC_ACT_SHOT;
+            }
+        }
+    }
     match hook::bridged::decide(&mut frame, hook, slots) {
         Outcome::Deliver => TC_ACT_UNSPEC,
         Outcome::Return => send_back(frame.0.ifindex()),

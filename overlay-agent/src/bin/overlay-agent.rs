@@ -106,7 +106,10 @@ enum Command {
     HoldEspPort,
     /// Answer Docker while the agent hangs; the agent starts this
     #[command(hide = true, name = overlay_agent::DEPUTY)]
-    Deputy,
+    Deputy {
+        /// The agent's data directory
+        directory: PathBuf,
+    },
     /// Write the manual pages
     #[command(hide = true)]
     Manual {
@@ -147,7 +150,10 @@ fn main() -> ExitCode {
             arguments.run_dir,
         ),
         Some(Command::HoldEspPort) => run_helper(c"overlay-esp", overlay_agent::hold_esp_port()),
-        Some(Command::Deputy) => run_helper(c"overlay-deputy", overlay_agent::deputise()),
+        Some(Command::Deputy { directory }) => run_helper(
+            c"overlay-deputy",
+            overlay_agent::deputise(directory.clone()),
+        ),
         Some(Command::Manual { directory }) => write_manual(Arguments::command(), "8", directory)
             .with_context(|| format!("could not write to {}", directory.display())),
         None => match &arguments.check {

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    path::PathBuf,
+    path::{Path, PathBuf},
     pin::pin,
     sync::{
         Arc,
@@ -26,13 +26,13 @@ use overlay_docker::{
     plugin::{Driver, DriverError},
 };
 use overlay_model::{
-    ClusterNetwork, HostGateway, Joining, MacAddress, Occasion, OverlayAddress, PortRequest,
-    Protocol, SHORT_ID, Vni, policy::EndpointPolicy,
+    ClusterNetwork, Joining, MacAddress, Occasion, OverlayAddress, PortRequest, SHORT_ID, Vni,
+    policy::EndpointPolicy,
 };
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, mpsc},
-    task::coop::unconstrained,
+    task::{coop::unconstrained, spawn_blocking},
     time::{Instant, timeout},
 };
 use tracing::{debug, info, warn};
@@ -59,7 +59,7 @@ use crate::{
     },
     host_network::temporary_interface,
     member::{AttachPermit, Plane},
-    owner::Amendment,
+    owner::{Amendment, close_unguarded},
 };
 
 /// How long calls wait for the data plane on a manager of Docker's swarm. `docker swarm init --force-new-cluster` has 15 s
@@ -68,6 +68,9 @@ pub(super) const MANAGER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long a call that removes something waits for the data plane. The next comparison removes what is left.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long the agent may take for the policy of a starting container. After 30 s, Docker starts the container without it.
+const GUARD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long it may take until Docker lists a network that it has announced.
 const LISTED_WITHIN: Duration = Duration::from_secs(5);
@@ -344,23 +347,12 @@ impl DockerDriver {
             Some(policy) => policy,
             None => policies::pending(self, &namespace).await,
         };
-        let is_running = self
-            .running
-            .lock()
-            .values()
-            .any(|known| *known == namespace);
-        let occasion = if is_running {
+        let occasion = if self.is_running(&namespace) {
             Occasion::Connect
         } else {
             Occasion::Start
         };
-        let mut joining = joining(occasion, &call.ports());
-        let may_be_dockers = plane.shared.summary().host_gateway != Some(HostGateway::Overlay);
-        if let Some(starting) = starting.as_ref().filter(|_| may_be_dockers)
-            && joining.ports.iter().any(|it| it.protocol == Protocol::Udp)
-        {
-            joining.service_targets = starting.service_targets(self).await;
-        }
+        let joining = joining(occasion, &call.ports());
         self.attach(&call.id, &record, namespace.clone(), policy, joining)
             .await?;
         let endpoint = plane.shared.directory().get(&call.id).cloned();
@@ -464,6 +456,31 @@ impl DockerDriver {
         self.agent.amend(id, amendment).await
     }
 
+    /// Extends the policy of a starting container to the interfaces that Docker has added. False if there is no data plane.
+    async fn guard(&self, id: &str) -> bool {
+        let Ok(plane) = self.plane().await else {
+            return false;
+        };
+        moves::finish_before_start(self, id).await;
+        let endpoint = plane.shared.directory().get(id).cloned();
+        if endpoint.is_some_and(|it| it.has_docker_gateway())
+            && let Err(error) = self.agent.amend(id.to_owned(), Amendment::BridgePort).await
+        {
+            warn!(%error, "could not attach the eBPF programs to a container's interface on Docker's gateway; will retry when the container runs");
+        }
+        let Some((namespace, networks)) = self.closing.lock().get(id).cloned() else {
+            return true;
+        };
+        match detours::close_early(self, &namespace, &networks).await {
+            Ok(false) => {}
+            Ok(true) => drop(self.closing.lock().remove(id)),
+            Err(error) => {
+                debug!(%error, "the container's other interfaces are closed when it runs");
+            }
+        }
+        true
+    }
+
     async fn lose_gateway(&self, id: String) -> Result<(), ApiError> {
         let endpoint = self
             .plane_for_removal()
@@ -472,11 +489,17 @@ impl DockerDriver {
             .directory()
             .get(&id)
             .cloned();
-        let has_docker_ports =
-            endpoint.is_some_and(|it| !self.ports_by_label.lock().contains(&it.netns));
-        self.agent
-            .amend(id, Amendment::LoseGateway { has_docker_ports })
-            .await
+        let namespace = endpoint.as_ref().map(|it| &it.netns);
+        let amendment = Amendment::LoseGateway {
+            has_docker_ports: namespace.is_some_and(|it| !self.ports_by_label.lock().contains(it)),
+            is_running: namespace.is_some_and(|it| self.is_running(it)),
+        };
+        self.agent.amend(id, amendment).await
+    }
+
+    /// Whether the container with this network namespace is known to run.
+    fn is_running(&self, namespace: &Path) -> bool {
+        self.running.lock().values().any(|it| it == namespace)
     }
 }
 
@@ -557,29 +580,9 @@ impl Driver for DockerDriver {
     }
 
     async fn describe_endpoint(self: Arc<Self>, call: EndpointCall) {
-        // The container must not start before its policy extends to Docker's gateway, also if the agent has just restarted.
-        let Ok(plane) = self.plane().await else {
-            return;
-        };
-        moves::finish_before_start(&self, &call.id).await;
-        let endpoint = plane.shared.directory().get(&call.id).cloned();
-        if endpoint.is_some_and(|it| it.has_docker_gateway())
-            && let Err(error) = self
-                .agent
-                .amend(call.id.clone(), Amendment::BridgePort)
-                .await
-        {
-            warn!(%error, "could not attach the eBPF programs to a container's interface on Docker's gateway; will retry when the container runs");
-        }
-        let Some((namespace, networks)) = self.closing.lock().get(&call.id).cloned() else {
-            return;
-        };
-        match detours::close_early(&self, &namespace, &networks).await {
-            Ok(false) => {}
-            Ok(true) => drop(self.closing.lock().remove(&call.id)),
-            Err(error) => {
-                debug!(%error, "the container's other interfaces are closed when it runs");
-            }
+        if timeout(GUARD_TIMEOUT, self.guard(&call.id)).await != Ok(true) {
+            let data_dir = self.agent.settings.data_dir.clone();
+            drop(spawn_blocking(move || close_unguarded(&data_dir, Some(&call.id))).await);
         }
     }
 
@@ -607,11 +610,7 @@ impl Driver for DockerDriver {
 
 pub(super) fn joining(occasion: Occasion, ports: &[PortRequest]) -> Joining {
     let ports = ports.iter().map(|port| port.spec.at(0)).collect();
-    Joining {
-        occasion,
-        ports,
-        service_targets: Vec::new(),
-    }
+    Joining { occasion, ports }
 }
 
 /// What is left to Docker: it moves the interface into the container, and leads the default route through the gateway if

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use overlay_api::{advice::restart_agent, types::Check};
 use overlay_kernel::netlink::Socket;
-use overlay_model::{HostPort, PortKey, TransitPools, upper_transit_pool};
+use overlay_model::{Attachment, HostGateway, HostPort, PortKey, TransitPools, upper_transit_pool};
 
 use super::{fail, ok, some_of, warn};
 use crate::{
@@ -68,6 +68,13 @@ pub(super) fn transit(shared: &Shared) -> Option<Check> {
             NAME,
             format!("addresses are from {pool}, in the subnet of {name}{reason}"),
         )
+    } else if all_use_dockers_gateway(shared) {
+        ok(
+            NAME,
+            format!(
+                "addresses are from {pool}; containers on Docker's gateway do not send from them"
+            ),
+        )
     } else if shared.settings.outside.legacy_addresses == Some(true) {
         ok(
             NAME,
@@ -105,6 +112,19 @@ pub(super) fn transit(shared: &Shared) -> Option<Check> {
             ),
         )
     })
+}
+
+/// A new host of Docker Swarm has no containers yet, and is likely to choose that gateway.
+fn all_use_dockers_gateway(shared: &Shared) -> bool {
+    let is_for_swarm = shared.settings.docker.is_for_swarm;
+    let gateway = shared.summary().host_gateway;
+    let desired = shared.desired();
+    let uses_ours = |endpoint: &Attachment| {
+        let network = desired.network_by_vni(endpoint.vni);
+        !endpoint.has_docker_gateway() && network.is_some_and(|it| !it.internal)
+    };
+    gateway.map_or(is_for_swarm, |it| it == HostGateway::Docker)
+        && !shared.directory().iter().any(uses_ours)
 }
 
 fn taken_from_address_pools(pool: IpNet, pools: TransitPools) -> Check {

@@ -17,6 +17,8 @@ use crate::{
 
 const NAME: &str = "gateway";
 
+const LIST_RULES: &str = "run `nft list ruleset`, and correct the error that it reports";
+
 pub(super) fn checks(shared: &Shared) -> Vec<Check> {
     let settings = &shared.settings;
     let gateway = shared.summary().host_gateway;
@@ -37,20 +39,29 @@ pub(super) fn checks(shared: &Shared) -> Vec<Check> {
             );
             vec![ok(NAME, detail)]
         }
+        None if shared.directory().iter().any(|it| it.gateway.is_some()) => {
+            let detail = format!(
+                "containers use the agent's gateway ({GATEWAY_NAME}) for now, because nft could not list the firewall's rules when they started"
+            );
+            let remedy = format!(
+                "{LIST_RULES}. Then restart the containers, and this host chooses its gateway"
+            );
+            vec![warn(NAME, detail, remedy)]
+        }
         Some(HostGateway::Overlay) | None => Vec::new(),
     }
 }
 
-fn relying_rules(shared: &Shared) -> Option<Check> {
-    let rules = reliance::rules(shared.transit_pools()?);
-    if rules.is_empty() {
-        return None;
-    }
-    let rules: Vec<String> = rules.iter().map(|rule| format!("`{rule}`")).collect();
-    let detail = format!(
-        "these rules name {GATEWAY_NAME} or the transit pool, so they do not apply to containers on Docker's gateway: {}",
-        some_of(&rules)
-    );
+fn relying_rules(shared: &Shared) -> Vec<Check> {
+    let Some(pools) = shared.transit_pools() else {
+        return Vec::new();
+    };
+    let Some(rules) = reliance::rules(pools) else {
+        let detail = format!(
+            "could not check whether firewall rules rely on {GATEWAY_NAME}, because nft fails"
+        );
+        return vec![warn(NAME, detail, LIST_RULES)];
+    };
     let subnets = docker_gateway::subnets();
     let subnets: Vec<String> = subnets.iter().map(ToString::to_string).collect();
     let subnet = if subnets.is_empty() {
@@ -58,20 +69,49 @@ fn relying_rules(shared: &Shared) -> Option<Check> {
     } else {
         subnets.join(" or ")
     };
-    let copy = format!(
-        "keep them, and add copies with {BRIDGE} in place of {GATEWAY_NAME} and {subnet} in place of the pool"
-    );
+    let kinds = [
+        (
+            false,
+            format!("{GATEWAY_NAME} or the transit pool"),
+            format!(
+                "keep them, and add copies with {BRIDGE} in place of {GATEWAY_NAME} and {subnet} in place of the pool"
+            ),
+        ),
+        (
+            true,
+            "a part of the transit pool".to_owned(),
+            format!(
+                "replace them by network policies of the containers that they are meant for, whose addresses on {BRIDGE} change at \
+                 each start"
+            ),
+        ),
+    ];
+    let check = |(names_part, named, advice): (bool, String, String)| {
+        let found = rules.iter().filter(|it| it.names_part == names_part);
+        let found: Vec<String> = found.map(|it| format!("`{}`", it.rule)).collect();
+        (!found.is_empty()).then(|| {
+            let detail = format!(
+                "these rules name {named}, so they do not apply to containers on Docker's gateway: {}",
+                some_of(&found)
+            );
+            missed(shared, detail, &advice)
+        })
+    };
+    kinds.into_iter().filter_map(check).collect()
+}
+
+/// It is only a warning if the administrator has chosen the gateway.
+fn missed(shared: &Shared, detail: String, advice: &str) -> Check {
     if shared.settings.outside.gateway.is_some() {
-        let remedy = format!("{copy}, unless they are only meant for the routing mesh");
-        Some(warn(NAME, detail, remedy))
-    } else {
-        let remedy = format!(
-            "{copy}; or set `outside.gateway: overlay`, then {} and the containers. If they are only meant for \
-             the routing mesh, set `outside.gateway: docker`",
-            restart_agent()
-        );
-        Some(fail(NAME, detail, remedy))
+        let remedy = format!("{advice}, unless they are only meant for the routing mesh");
+        return warn(NAME, detail, remedy);
     }
+    let remedy = format!(
+        "{advice}; or set `outside.gateway: overlay`, then {} and the containers. If they are only meant for \
+         the routing mesh, set `outside.gateway: docker`",
+        restart_agent()
+    );
+    fail(NAME, detail, remedy)
 }
 
 /// The containers that have our gateway all the same, by reason.
@@ -100,7 +140,7 @@ fn exceptions(shared: &Shared) -> Vec<Check> {
         let names = Vec::from_iter(names);
         let reason = kind
             .exception()
-            .unwrap_or("it started with another setting");
+            .unwrap_or("it started before this host used Docker's gateway");
         let detail = format!(
             "each of these containers uses {GATEWAY_NAME}, because {reason}: {}",
             some_of(&names)

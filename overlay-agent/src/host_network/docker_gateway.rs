@@ -1,7 +1,5 @@
 //! `docker_gwbridge`, on which Docker gives an interface to every container whose networks have no gateway.
 
-use std::path::Path;
-
 use ipnet::IpNet;
 use overlay_kernel::netlink::{Error, Link, Namespace, Socket};
 use overlay_model::{Attachment, BridgePort, is_link_local};
@@ -50,7 +48,11 @@ pub(crate) fn find_port(container: &Namespace) -> Result<Option<BridgePort>, Err
             let addresses = inside.addresses(link.ifindex)?.into_iter();
             let addresses = addresses.map(|it| it.address);
             let addresses = addresses.filter(|it| !is_link_local(*it)).collect();
-            return Ok(Some(BridgePort { ifindex, addresses }));
+            return Ok(Some(BridgePort {
+                ifindex,
+                addresses,
+                mac: link.mac,
+            }));
         }
     }
     Ok(None)
@@ -74,14 +76,8 @@ pub(crate) fn set_closed(endpoint: &Attachment, is_closed: bool) -> Result<(), E
     set_port_closed(known, is_closed)
 }
 
-/// Closes the bridge port of the container with this namespace, if it has one. Returns whether it has.
-pub(crate) fn close_port_of(namespace: &Path) -> Result<bool, Error> {
-    let found = find_port(&Namespace::open(namespace)?)?;
-    found.map_or(Ok(false), |it| set_port_closed(&it, true).map(|()| true))
-}
-
 /// A port that an administrator has set down stays so.
-fn set_port_closed(known: &BridgePort, is_closed: bool) -> Result<(), Error> {
+pub(crate) fn set_port_closed(known: &BridgePort, is_closed: bool) -> Result<(), Error> {
     let mut host = Socket::open()?;
     match port(&mut host, known.ifindex)? {
         Some(link) if is_closed && link.is_up() => {

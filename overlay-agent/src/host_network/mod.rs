@@ -53,7 +53,7 @@ pub(crate) use gateway::{
     host_address,
 };
 pub(crate) use local_ports::local_ports;
-pub(crate) use nft::{NFT, text as nft_text, text_with_sets as nft_text_with_sets};
+pub(crate) use nft::{NFT, text as nft_text, text_with_elements as nft_text_with_elements};
 use nix::net::if_::if_indextoname;
 use overlay_api::types::EndpointState;
 use overlay_datapath::{

@@ -114,9 +114,9 @@ pub(crate) fn text(object: &[&str]) -> Option<String> {
     listing(&[&["--terse", "list"], object].concat())
 }
 
-/// The whole ruleset, with the elements of all sets.
-pub(crate) fn text_with_sets() -> Option<String> {
-    listing(&["list", "ruleset"])
+/// The same with those elements.
+pub(crate) fn text_with_elements(object: &[&str]) -> Option<String> {
+    listing(&[&["list"], object].concat())
 }
 
 fn listing(arguments: &[&str]) -> Option<String> {

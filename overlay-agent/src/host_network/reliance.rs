@@ -6,49 +6,36 @@ use overlay_model::TransitPools;
 use super::{
     GATEWAY_NAME, docker_gateway,
     firewall::{
-        legacy_listings,
-        listing::{Chain, Ruleset, without_counters},
         net,
+        others::{self, OWN_CHAINS, Rule},
     },
-    front, is_own_table, nft,
+    front,
 };
-
-/// The beginning of the names of the agent's chains in iptables.
-const OWN_CHAINS: &str = "OVERLAY-";
 
 /// What separates the words of a rule.
 const SEPARATORS: [char; 3] = [' ', ',', '"'];
 
-/// All such rules on this host. It lists the whole firewall.
-pub(crate) fn rules(pools: TransitPools) -> Vec<String> {
-    let subnets = docker_gateway::subnets();
-    let find = |ruleset| find(&ruleset, pools, &subnets);
-    let mut rules = find(Ruleset::read(&nft::text(&["ruleset"]).unwrap_or_default()));
-    for table in ["raw", "mangle", "nat", "filter"] {
-        for listing in legacy_listings(table) {
-            rules.extend(find(Ruleset::read_iptables("", table, &listing)));
-        }
-    }
-    rules
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct Relying {
+    pub(crate) rule: String,
+    /// Whether it names only some addresses of the transit pool, for which no range of Docker's gateway can stand.
+    pub(crate) names_part: bool,
 }
 
-/// Only the administrator's chains count. firewalld has the gateway in Docker's zone. `subnets` are those of Docker's gateway.
-fn find(ruleset: &Ruleset, pools: TransitPools, subnets: &[IpNet]) -> Vec<String> {
-    let chains = ruleset.chains.iter().filter(|chain| {
-        !is_own_table(&chain.table)
-            && chain.table != "firewalld"
-            && !chain.name.starts_with(OWN_CHAINS)
-    });
-    let found = |chain: &Chain| {
-        let rules: Vec<String> = chain.rules.iter().map(|it| without_counters(it)).collect();
-        relying(&rules, pools, subnets)
-    };
-    chains.flat_map(found).collect()
+/// All such rules on this host; `None` if nft fails. It lists the whole firewall.
+pub(crate) fn rules(pools: TransitPools) -> Option<Vec<Relying>> {
+    let subnets = docker_gateway::subnets();
+    let chains = others::chains()?.into_iter();
+    Some(
+        chains
+            .flat_map(|it| relying(&it, pools, &subnets))
+            .collect(),
+    )
 }
 
 /// The routing mesh passes our gateway on every host. So a rule that accepts is only found in a chain that accepts nothing for
-/// Docker's gateway, and any other rule if the chain does not repeat it for Docker's gateway.
-fn relying(chain: &[String], pools: TransitPools, subnets: &[IpNet]) -> Vec<String> {
+/// Docker's gateway, and any other rule if the chain does not repeat it for Docker's gateway, which has these `subnets`.
+fn relying(chain: &[Rule], pools: TransitPools, subnets: &[IpNet]) -> Vec<Relying> {
     let accepts = |rule: &str| {
         let verdict = rule
             .split(" comment \"")
@@ -57,47 +44,75 @@ fn relying(chain: &[String], pools: TransitPools, subnets: &[IpNet]) -> Vec<Stri
             .to_lowercase();
         verdict.ends_with("accept") || verdict.ends_with("return")
     };
-    let names_bridge = |rule: &str| {
-        [docker_gateway::NAME, "docker*", "docker+"]
-            .iter()
-            .any(|it| rule.contains(it))
-    };
-    let admits_docker = chain.iter().any(|rule| accepts(rule) && names_bridge(rule));
-    let relies = |rule: &&String| {
-        let words: Vec<&str> = rule.split(SEPARATORS).collect();
+    let names = |rule: &str, interface| rule.split(SEPARATORS).any(|it| matches(it, interface));
+    let mut rules = chain.iter().map(|it| it.expanded.as_str());
+    let admits_docker = rules.any(|rule| accepts(rule) && names(rule, docker_gateway::NAME));
+    let relies = |Rule {
+                      text,
+                      expanded: rule,
+                  }: &Rule| {
         // The agent's own rules name the front address, and jump to its chains or to DOCKER-USER.
-        let nets = || words.iter().flat_map(|it| it.split('-')).filter_map(net);
         let is_front = |it: IpNet| it == front(pools, it.addr().is_ipv4()).into();
-        let is_own = nets().any(is_front) && accepts(rule)
+        let is_own = nets(rule).any(is_front) && accepts(rule)
             || rule.contains(OWN_CHAINS)
             || rule.ends_with(" DOCKER-USER");
         // If Docker's gateway lacks an address family, all containers that have that family are on ours.
         let is_shared = |it: IpNet| subnets.is_empty() || of_family(subnets, it).is_some();
-        let names_pool = nets().any(|it| is_in_pool(pools, it) && is_shared(it));
-        let names_gateway = words.contains(&GATEWAY_NAME) && !words.contains(&docker_gateway::NAME);
-        let is_repeated = || {
-            let copy = for_docker(rule, pools, subnets);
-            copy != **rule && chain.contains(&copy)
-        };
+        let transit = nets(rule).filter(|it| is_in_pool(pools, *it) && is_shared(*it));
+        let transit: Vec<IpNet> = transit.collect();
+        let names_gateway = names(rule, GATEWAY_NAME) && !names(rule, docker_gateway::NAME);
         let states = rule.to_lowercase();
         let is_for_replies = states.contains("established") && !states.contains("new");
         let is_harmless = is_own || accepts(rule) && (admits_docker || is_for_replies);
-        !is_harmless && (names_pool || names_gateway) && !is_repeated()
+        let is_repeated = || {
+            chain
+                .iter()
+                .any(|it| is_copy(rule, &it.expanded, pools, subnets))
+        };
+        (!is_harmless && (names_gateway || !transit.is_empty()) && !is_repeated()).then(|| {
+            Relying {
+                rule: text.clone(),
+                names_part: transit
+                    .iter()
+                    .any(|it| pools.iter().all(|pool| pool != *it)),
+            }
+        })
     };
-    chain.iter().filter(relies).cloned().collect()
+    chain.iter().filter_map(relies).collect()
 }
 
-/// The rule with the name and the subnets of Docker's gateway in place of those of ours.
-fn for_docker(rule: &str, pools: TransitPools, subnets: &[IpNet]) -> String {
-    let translate = |piece: &str| {
-        let word = piece.trim_end_matches(SEPARATORS);
-        let in_pool = net(word).filter(|it| is_in_pool(pools, *it));
-        match in_pool.and_then(|it| of_family(subnets, it)) {
-            Some(subnet) => piece.replace(word, &subnet.to_string()),
-            None => piece.replace(GATEWAY_NAME, docker_gateway::NAME),
+/// Whether a word of a rule is the name of an interface, or a wildcard of nft or iptables for it.
+fn matches(word: &str, interface: &str) -> bool {
+    let beginning = word.strip_suffix(['*', '+']).filter(|it| !it.is_empty());
+    word == interface || beginning.is_some_and(|it| interface.starts_with(it))
+}
+
+/// The prefixes in some words of a rule. A range counts as its two ends.
+fn nets(words: &str) -> impl Iterator<Item = IpNet> {
+    let words = words.split(SEPARATORS);
+    words.flat_map(|it| it.split('-')).filter_map(net)
+}
+
+/// Whether `copy` is `rule` with Docker's gateway in place of ours. The whole pool needs the bridge's whole subnet; for a part of the pool,
+/// any other addresses of that subnet will do.
+fn is_copy(rule: &str, copy: &str, pools: TransitPools, subnets: &[IpNet]) -> bool {
+    let stands_for = |(word, other): (&str, &str)| {
+        let named = nets(word).find(|it| is_in_pool(pools, *it));
+        match named.and_then(|it| Some((it, of_family(subnets, it)?))) {
+            Some((named, subnet)) if pools.iter().any(|pool| pool == named) => {
+                nets(other).any(|it| it.contains(&subnet))
+            }
+            Some((_, subnet)) => {
+                nets(other).any(|it| subnet.contains(&it) && !is_in_pool(pools, it))
+            }
+            None if matches(word, GATEWAY_NAME) => matches(other, docker_gateway::NAME),
+            None => word == other,
         }
     };
-    rule.split_inclusive(SEPARATORS).map(translate).collect()
+    let (words, others) = (rule.split(SEPARATORS), copy.split(SEPARATORS));
+    rule != copy
+        && words.clone().count() == others.clone().count()
+        && words.zip(others).all(stands_for)
 }
 
 fn is_in_pool(pools: TransitPools, net: IpNet) -> bool {
@@ -112,19 +127,85 @@ fn of_family(subnets: &[IpNet], like: IpNet) -> Option<IpNet> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::host_network::firewall::listing::Ruleset;
 
     fn found(ruleset: &Ruleset) -> Vec<String> {
-        found_with(ruleset, &["172.18.0.0/16", "fd00:d::/64"])
+        let found = found_with(ruleset, &["172.18.0.0/16", "fd00:d::/64"]);
+        found.into_iter().map(|it| it.rule).collect()
     }
 
-    fn found_with(ruleset: &Ruleset, subnets: &[&str]) -> Vec<String> {
+    fn found_with(ruleset: &Ruleset, subnets: &[&str]) -> Vec<Relying> {
         let subnets: Vec<IpNet> = subnets.iter().map(|it| it.parse().unwrap()).collect();
         let pools = TransitPools {
             ipv4: "172.18.128.0/17".parse().ok(),
             docker_range: "172.18.0.0/16".parse().ok(),
             ..TransitPools::usual()
         };
-        find(ruleset, pools, &subnets)
+        let chains = others::of_ruleset(ruleset.clone(), |set| Some(set.elements.clone()));
+        let chains = chains.unwrap().into_iter();
+        chains
+            .flat_map(|it| relying(&it, pools, &subnets))
+            .collect()
+    }
+
+    #[test]
+    fn the_spelling_of_a_rule_does_not_matter() {
+        let table = |set: &str, rule: &str| {
+            format!("table inet fleet {{\nset them {{\n{set}\n}}\nchain c {{\n{rule}\n}}\n}}")
+        };
+        let by_name = "iifname @them drop";
+        for (set, rule, count) in [
+            (r#"elements = { "lo", "ovgw" }"#, by_name, 1),
+            (r#"elements = { "ov*" }"#, by_name, 1),
+            (r#"elements = { "docker*", "ovgw" }"#, by_name, 0),
+            (r#"elements = { "ovgw" }"#, "iifname @others drop", 0),
+            (
+                r#"elements = { "ovgw" . 25 }"#,
+                "iifname . tcp dport @them drop",
+                1,
+            ),
+            ("elements = { 172.18.128.0/17 }", "ip saddr @them drop", 1),
+            (
+                "flags timeout\nelements = { 172.18.128.9 }",
+                "ip saddr @them drop",
+                0,
+            ),
+            ("", r#"iifname "ovg*" drop"#, 1),
+            ("", r#"iifname "ovs*" drop"#, 0),
+            ("", "iifname \"ov*\" drop\niifname \"docker*\" drop", 0),
+            (
+                "",
+                "type filter hook ingress device \"ovgw\" priority 0;\ntcp dport 25 drop",
+                1,
+            ),
+        ] {
+            let found = found(&Ruleset::read(&table(set, rule)));
+
+            assert_eq!(found.len(), count, "{set} {rule}");
+            assert!(found.iter().all(|it| rule.contains(it)), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_known_if_a_set_cannot_be_listed() {
+        let listing = "table ip t {\nset s {\n}\nchain c {\niifname @s drop\n}\n}";
+
+        assert_eq!(others::of_ruleset(Ruleset::read(listing), |_| None), None);
+    }
+
+    #[test]
+    fn a_part_of_the_pool_is_told_from_the_whole() {
+        for (source, names_part) in [
+            ("172.18.128.0/17", false),
+            ("172.18.128.7/32", true),
+            ("172.18.128.9-172.18.128.20", true),
+        ] {
+            let listing = format!("-A C -s {source} -j DROP");
+
+            let found = found_with(&Ruleset::read_iptables("", "filter", &listing), &[]);
+
+            assert_eq!(found[0].names_part, names_part, "{source}");
+        }
     }
 
     #[test]
@@ -134,6 +215,11 @@ mod tests {
             ("-o ovgw -j DROP;-i docker_gwbridge -j DROP", 1),
             ("-o ovgw -j DROP;-o docker_gwbridge -j DROP", 0),
             ("-i ovgw -j ACCEPT", 1),
+            ("-i ov+ -j DROP", 1),
+            ("-i ov+ -j DROP;-i docker+ -j DROP", 0),
+            ("-s 172.18.128.7/32 -j DROP;-s 172.18.0.7/32 -j DROP", 0),
+            ("-s 172.18.128.7/32 -j DROP;-s 172.18.128.8/32 -j DROP", 2),
+            ("-s 172.18.128.0/17 -j DROP;-s 172.18.0.7/32 -j DROP", 1),
             (
                 "-i ovgw -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
                 0,

@@ -32,6 +32,9 @@ const OWN_ROUTES: u32 = 31_998;
 const OWN_DEFAULT: u32 = 31_999;
 const OF_SOURCES: u32 = 32_000;
 
+/// The destinations of IPv4 multicast and broadcast. For IPv6, every interface has such a route.
+const GROUPS: [(Ipv4Addr, u8); 2] = [(Ipv4Addr::new(224, 0, 0, 0), 4), (Ipv4Addr::BROADCAST, 32)];
+
 /// Adds the routes through one interface. A container has one default route, because scripts read their host from it.
 pub(super) fn add(
     socket: &mut Socket,
@@ -142,16 +145,27 @@ pub(crate) fn add_replies(
     Ok(())
 }
 
-/// Sends UDP packets from these ports through an endpoint's interface, in each family in which the default route is on
-/// another one. A socket that is bound to no address has no source address by which a rule could select its replies.
-/// `socket` is in the endpoint's namespace. Clients in the subnet `docker_bridge` come through the endpoint, too, although the
-/// container may have an interface there.
+/// What sends the replies of a UDP socket that is bound to no address through an endpoint's interface. Such a socket has no source
+/// address by which a rule could select them.
+#[derive(Clone, Copy)]
+pub(crate) enum UdpReplies<'a> {
+    /// The eBPF programs, which know the clients. A socket that connects to a client is bound to the interface, and needs a route there.
+    ByPrograms,
+    /// Rules for all packets from these ports. Clients in the subnet `docker_bridge` come through the endpoint, too, although the
+    /// container may have an interface there.
+    FromPorts {
+        ports: &'a [RangeInclusive<u16>],
+        docker_bridge: Option<IpNet>,
+    },
+}
+
+/// Adds the routes for such replies, in each family in which the default route is on another interface. `socket` is in the
+/// endpoint's namespace.
 pub(crate) fn add_udp_replies(
     socket: &mut Socket,
     endpoint: &Attachment,
     gateways: impl Iterator<Item = IpAddr>,
-    ports: &[RangeInclusive<u16>],
-    docker_bridge: Option<IpNet>,
+    replies: UdpReplies<'_>,
 ) -> Result<(), Error> {
     let ifindex = socket.link_by_name(&endpoint.interface)?.ifindex;
     let table = FIRST_UDP_TABLE + endpoint.host_ifindex;
@@ -165,8 +179,19 @@ pub(crate) fn add_udp_replies(
             ..Route::via(everywhere.addr(), 0, ifindex, gateway)
         };
         add_route(socket, &route)?;
-        let bridge = docker_bridge.filter(|it| it.addr().is_ipv4() == gateway.is_ipv4());
-        socket.add_udp_port_rules(gateway, ports, bridge, table)?;
+        match replies {
+            UdpReplies::ByPrograms => {
+                socket.add_interface_rule(gateway, &endpoint.interface, table)?;
+                socket.delete_udp_port_rules(gateway, table)?;
+            }
+            UdpReplies::FromPorts {
+                ports,
+                docker_bridge,
+            } => {
+                let bridge = docker_bridge.filter(|it| it.addr().is_ipv4() == gateway.is_ipv4());
+                socket.add_udp_port_rules(gateway, ports, bridge, table)?;
+            }
+        }
     }
     Ok(())
 }
@@ -176,6 +201,18 @@ pub(crate) fn remove_udp_replies(socket: &mut Socket, endpoint: &Attachment) -> 
     let table = FIRST_UDP_TABLE + endpoint.host_ifindex;
     let mut families = endpoint.addresses();
     families.try_for_each(|like| socket.delete_rules(like, table))
+}
+
+/// Leads IPv4 multicast and broadcast through an endpoint's interface, unless a socket names another one. They would follow the default
+/// route otherwise. `socket` is in the endpoint's namespace.
+pub(crate) fn set_groups(socket: &mut Socket, endpoint: &Attachment) -> Result<(), Error> {
+    let ifindex = socket.link_by_name(&endpoint.interface)?.ifindex;
+    GROUPS.into_iter().try_for_each(|(first, length)| {
+        socket.replace_route(&Route {
+            metric: Some(METRIC),
+            ..Route::on_link(first.into(), length, ifindex)
+        })
+    })
 }
 
 /// The index of the interface with the default route of a family.

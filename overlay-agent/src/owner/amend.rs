@@ -40,9 +40,11 @@ pub(crate) enum Amendment {
     /// Publishes the ports of its container on this node, in the IP families in which the container has none yet.
     Publish(Vec<PortRequest>),
     /// It is no longer its container's gateway. The container's ports stay where they are, with their connections, unless
-    /// Docker may have another driver publish them.
+    /// Docker may have another driver publish them, or the container is only starting.
     LoseGateway {
         has_docker_ports: bool,
+        /// Whether the container is known to run.
+        is_running: bool,
     },
     /// Docker may have given its container an interface on `docker_gwbridge`, or removed one.
     BridgePort,
@@ -92,8 +94,13 @@ impl Owner {
                 task
             }
             Amendment::Publish(ports) => return self.publish(&present, &ports),
-            Amendment::LoseGateway { has_docker_ports } => {
-                return self.lose_gateway(present, has_docker_ports);
+            Amendment::LoseGateway {
+                has_docker_ports,
+                is_running,
+            } => {
+                // Docker tells its aliases after the start.
+                let is_starting = !is_running && present.aliases.is_empty();
+                return self.lose_gateway(present, has_docker_ports, is_starting);
             }
             Amendment::BridgePort => {
                 self.follow_bridge_port(&present)?;
@@ -144,6 +151,10 @@ impl Owner {
             let written = self.reconciler.update_policies([&*amended]);
             self.finish_policies(written);
             self.shared.directory_mut().insert(Arc::clone(&amended));
+            self.update_reply_paths(&present);
+            if amended.cookie != present.cookie || amended.search_order != present.search_order {
+                self.route_groups(&amended);
+            }
             (self.on_change)(EndpointChange::Attached(Arc::clone(&amended)));
         }
         saved.map_err(|error| ApiError::internal(&error))?;
@@ -192,6 +203,7 @@ impl Owner {
         &mut self,
         present: Arc<Attachment>,
         has_docker_ports: bool,
+        is_starting: bool,
     ) -> Result<Arc<Attachment>, ApiError> {
         let mut holders = self.of_container(&present);
         let is_handed_over = LazyCell::new({
@@ -201,7 +213,9 @@ impl Owner {
         holders.retain(|endpoint| !endpoint.ports.is_empty());
         self.add_reply_routes(&present);
         for holder in holders {
-            if *is_handed_over {
+            // Docker connects the networks in random order, and publishes the ports at the new gateway next. Only there do all
+            // replies arrive: also those that the container forwards, or that it sends from a port of its service.
+            if has_docker_ports && is_starting && holder.id == present.id || *is_handed_over {
                 let unpublished = self.unpublished(&holder);
                 self.reroute_udp_replies(&unpublished);
                 self.save_amended(holder, unpublished)?;
@@ -245,7 +259,7 @@ impl Owner {
     }
 
     /// The endpoints that Docker has made for the container of this one, which is among them.
-    fn of_container(&self, present: &Attachment) -> Vec<Arc<Attachment>> {
+    pub(super) fn of_container(&self, present: &Attachment) -> Vec<Arc<Attachment>> {
         let directory = self.shared.directory();
         let all = directory.all_of_path(&present.netns);
         all.filter(|other| other.is_dockers).cloned().collect()

@@ -24,6 +24,14 @@ impl Owner {
             bridge_port: port,
             ..Attachment::clone(first)
         };
+        let is_new = candidates
+            .iter()
+            .all(|it| it.bridge_port != holder.bridge_port);
+        if is_new {
+            // Before the file names the port: other processes then take it for guarded.
+            let written = self.reconciler.update_policies([&holder]);
+            self.finish_policies(written);
+        }
         // The new holder comes first, so that the port is never without one.
         let mut saved = self
             .save_amended(Arc::clone(first), holder.clone())
@@ -34,6 +42,16 @@ impl Owner {
                 ..Attachment::clone(other)
             };
             saved = saved.and_then(|()| self.save_amended(Arc::clone(other), without).map(drop));
+        }
+        // Without the socket programs, the port decides how UDP replies are routed.
+        if is_new && !self.shared.balances_sockets() {
+            for endpoint in self
+                .of_container(&holder)
+                .iter()
+                .filter(|it| it.has_reply_path())
+            {
+                self.reroute_udp_replies(endpoint);
+            }
         }
         let Some(port) = &holder.bridge_port else {
             return saved;
@@ -90,12 +108,19 @@ impl Owner {
     }
 }
 
-/// A known port stays as long as the host has it: the container could hide its own end.
-fn find(endpoints: &[Arc<Attachment>]) -> Result<Option<BridgePort>, netlink::Error> {
+/// The port that one of a container's endpoints has. It stays as long as the host has it: the container could hide its own end.
+pub(super) fn known(endpoints: &[Arc<Attachment>]) -> Result<Option<&BridgePort>, netlink::Error> {
     for known in endpoints.iter().filter_map(|it| it.bridge_port.as_ref()) {
         if docker_gateway::port(&mut Socket::open()?, known.ifindex)?.is_some() {
-            return Ok(Some(known.clone()));
+            return Ok(Some(known));
         }
+    }
+    Ok(None)
+}
+
+fn find(endpoints: &[Arc<Attachment>]) -> Result<Option<BridgePort>, netlink::Error> {
+    if let Some(known) = known(endpoints)? {
+        return Ok(Some(known.clone()));
     }
     match endpoints.first().map(|it| Namespace::open(&it.netns)) {
         Some(Ok(namespace)) => docker_gateway::find_port(&namespace),

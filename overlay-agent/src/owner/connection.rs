@@ -83,6 +83,9 @@ impl Owner {
         self.summarise_policies();
         let attachment = Arc::new(attachment);
         self.shared.directory_mut().insert(Arc::clone(&attachment));
+        if !attachment.is_unmoved() {
+            self.route_groups(&attachment);
+        }
         (self.on_change)(EndpointChange::Attached(Arc::clone(&attachment)));
         Ok(attachment)
     }
@@ -113,6 +116,7 @@ impl Owner {
             );
         }
         self.shared.directory_mut().insert(Arc::clone(&attachment));
+        self.update_reply_paths(&present);
         Some(attachment)
     }
 
@@ -158,6 +162,10 @@ impl Owner {
         let gone = self.shared.directory_mut().remove(&attachment.id);
         if let Some(gone) = gone {
             self.note_detached(&gone);
+            self.update_reply_paths(&gone);
+            if !gone.is_unmoved() {
+                self.route_groups(&gone);
+            }
             let vni = gone.vni;
             let places = gone
                 .addresses()

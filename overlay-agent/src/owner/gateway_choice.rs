@@ -9,7 +9,7 @@ use overlay_datapath::control::policy::Subject;
 use overlay_files::FileError;
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{Attachment, GatewayChoice, HostGateway, Occasion, TransitPools, Xdp, policy};
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{Allocation, Owner, gateway_record::GatewayRecord};
 use crate::{
@@ -34,7 +34,6 @@ struct Facts {
     has_bridge_port: bool,
     has_default_route: bool,
     has_room: bool,
-    shares_udp_port: bool,
     may_have_policy: bool,
 }
 
@@ -81,10 +80,6 @@ fn choose(facts: Facts) -> GatewayChoice {
         Facts {
             has_room: false, ..
         } => GatewayChoice::OverlayOverflow,
-        Facts {
-            shares_udp_port: true,
-            ..
-        } => GatewayChoice::OverlaySharedPort,
         // Docker's interface would be up before the driver hears of it.
         Facts {
             occasion: Occasion::Connect,
@@ -168,7 +163,6 @@ impl Owner {
                 .map_or(Ok(false), docker_gateway::has_default_route)
                 .map_err(internal)?,
             has_room: is_open && self.has_room_on_bridge(),
-            shares_udp_port: joining.shares_udp_port(),
             may_have_policy: request.inherited.expects_rules
                 || policy::is_in_options(&network.options)
                 || others
@@ -210,13 +204,22 @@ impl Owner {
         used < port_limit(docker_gateway::subnet(), self.reconciler.transit_pools())
     }
 
-    /// A new host decides now, and for good.
+    /// A new host decides now, and for good. While it cannot read its firewall, containers get the gateway that rules may rely on.
     fn host_gateway(&mut self, is_docker_recent: bool) -> Result<HostGateway, ApiError> {
         let decided = self.shared.summary().host_gateway;
         if let Some(gateway) = decided {
             return Ok(gateway);
         }
-        let reason = self.reason_for_own_gateway(is_docker_recent);
+        let mut reason = self.reason_for_own_gateway(is_docker_recent);
+        if reason.is_none() {
+            let Some(rules) = reliance::rules(self.reconciler.transit_pools()) else {
+                warn!(
+                    "nft could not list the firewall's rules, so this container gets the agent's gateway; will choose the host's gateway when the next one starts"
+                );
+                return Ok(HostGateway::Overlay);
+            };
+            reason = (!rules.is_empty()).then_some("firewall rules rely on it");
+        }
         let gateway = reason.map_or(HostGateway::Docker, |_| HostGateway::Overlay);
         let record = GatewayRecord::of(&self.shared.settings.data_dir);
         record
@@ -236,8 +239,6 @@ impl Owner {
             Some("Docker is older than version 28")
         } else if settings.outside.pools.is_some() || pools.are_legacy || has_direct_path {
             Some("the agent's configuration relies on it")
-        } else if !reliance::rules(pools).is_empty() {
-            Some("firewall rules rely on it")
         } else {
             None
         }
@@ -257,7 +258,6 @@ mod tests {
         has_bridge_port: false,
         has_default_route: false,
         has_room: true,
-        shares_udp_port: false,
         may_have_policy: false,
     };
 
@@ -267,13 +267,6 @@ mod tests {
         let (host, occasion) = (HostGateway::Overlay, Occasion::Connect);
         for (facts, expected) in [
             (USUAL, Docker),
-            (
-                Facts {
-                    shares_udp_port: true,
-                    ..USUAL
-                },
-                OverlaySharedPort,
-            ),
             (
                 Facts {
                     may_have_policy: true,
@@ -344,12 +337,8 @@ mod tests {
 
     #[test]
     fn the_order_of_a_starting_containers_networks_does_not_matter() {
-        for (shares_udp_port, has_room) in [(true, true), (false, false), (false, true)] {
-            let first = Facts {
-                has_room,
-                shares_udp_port,
-                ..USUAL
-            };
+        for has_room in [true, false] {
+            let first = Facts { has_room, ..USUAL };
             let second = Facts {
                 has_bridge_port: true,
                 has_default_route: true,

@@ -20,6 +20,7 @@ mod stale;
 mod start;
 mod store;
 mod teardown;
+mod unguarded;
 
 use std::{
     cell::Cell,
@@ -58,6 +59,7 @@ pub(crate) use self::{
     teardown::{
         remove_datapath, remove_endpoints, remove_from_kernel, remove_records, remove_xfrm,
     },
+    unguarded::close_unguarded,
 };
 use crate::{
     host_network::{KernelHostNetwork, KernelUnderlay},

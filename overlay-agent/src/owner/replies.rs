@@ -1,4 +1,5 @@
-//! Routes a container's replies through the network on which the requests come.
+//! The routes of a container that depend on all its endpoints: replies take the network on which the requests come, and multicast
+//! takes a network that carries it.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -124,6 +125,53 @@ impl Owner {
         }
     }
 
+    /// Replaces the routes that an earlier agent has written for UDP replies, which may be of another kind.
+    pub(super) fn take_over_udp_replies(&mut self, services: &[ServiceChange]) {
+        for service in services {
+            self.route_udp_replies(service);
+        }
+        let endpoints = self.shared.directory().list();
+        for endpoint in &endpoints {
+            self.route_port_replies(endpoint);
+        }
+    }
+
+    /// Tells the programs where a container's replies belong, after its endpoint `before` has changed or gone.
+    pub(super) fn update_reply_paths(&mut self, before: &Attachment) {
+        let endpoints = self.of_container(before);
+        let endpoints: Vec<&Attachment> = endpoints.iter().map(Arc::as_ref).collect();
+        if (before.has_reply_path() || endpoints.iter().any(|it| it.has_reply_path()))
+            && let Err(error) = self.reconciler.update_reply_paths(before, &endpoints)
+        {
+            self.note_failure("could not update the way of a container's replies", &error);
+        }
+    }
+
+    /// Leads the multicast and broadcast of an endpoint's container into its first network with the option `multicast`.
+    pub(super) fn route_groups(&self, endpoint: &Attachment) {
+        let desired = self.shared.desired();
+        let directory = self.shared.directory();
+        let members = directory
+            .all_of_namespace(endpoint.namespace)
+            .filter_map(|it| {
+                let network = desired
+                    .network_by_vni(it.vni)
+                    .filter(|it| it.has_multicast())?;
+                let is_usable = it.ipv4.is_some() && it.conflict.is_none() && !it.is_unmoved();
+                is_usable.then_some((it, network.internal))
+            });
+        // Docker connects a container's networks in random order, and all members of a group must choose the same one.
+        let first = members.min_by_key(|(it, is_internal)| {
+            let joined = (!it.is_dockers).then_some(it.host_ifindex);
+            (it.search_order.position, *is_internal, joined, &it.network)
+        });
+        let first = first.map(|(it, _)| Arc::clone(it));
+        drop(directory);
+        if let Some(first) = first {
+            self.change_routes(&first, |socket| routes::set_groups(socket, &first));
+        }
+    }
+
     /// Writes the routes of the endpoints again for which a change has failed.
     pub(super) fn retry_reply_routes(&self) {
         for id in self.shared.problems.objects(Kind::Routes) {
@@ -132,6 +180,7 @@ impl Owner {
             if let Some(endpoint) = endpoint {
                 self.add_reply_routes(&endpoint);
                 self.reroute_udp_replies(&endpoint);
+                self.route_groups(&endpoint);
             }
             if !self.has_route_failed.get() {
                 self.shared.problems.resolve(Kind::Routes, &id);
@@ -145,11 +194,28 @@ impl Owner {
         desired.network_by_vni(task.vni).is_some_and(|known| {
             let addresses = task.addresses();
             let gateways = addresses.filter_map(|own| gateway_of(&known.network, own));
-            let bridge = docker_gateway::subnet();
+            // Rules for the ports also take what the container sends on its own, so its endpoint must lead outside.
+            let lacks_egress = task.has_docker_gateway() || task.is_dockers && known.internal;
+            let replies = if lacks_egress && self.programs_see_replies(task) {
+                routes::UdpReplies::ByPrograms
+            } else {
+                let docker_bridge = docker_gateway::subnet();
+                routes::UdpReplies::FromPorts {
+                    ports,
+                    docker_bridge,
+                }
+            };
             self.change_routes(task, |socket| {
-                routes::add_udp_replies(socket, task, gateways, ports, bridge)
+                routes::add_udp_replies(socket, task, gateways, replies)
             })
         })
+    }
+
+    /// They do so at the container's sockets, or at its port of Docker's bridge.
+    fn programs_see_replies(&self, task: &Attachment) -> bool {
+        let directory = self.shared.directory();
+        let mut endpoints = directory.all_of_path(&task.netns);
+        self.shared.balances_sockets() || endpoints.any(|it| it.bridge_port.is_some())
     }
 
     fn remove_udp_routes(&self, task: &Attachment) {
@@ -175,7 +241,7 @@ impl Owner {
             Err(error) if error.is_not_found() => false,
             Err(error) => {
                 let detail = format!(
-                    "replies to outside clients may be lost: {} in {} ({})",
+                    "replies to outside clients, or multicast, may be lost: {} in {} ({})",
                     endpoint.name,
                     endpoint.network,
                     chain(&error)

@@ -238,6 +238,7 @@ fn take_over(
         backend_cleanup: listeners.backend_cleanup,
         on_change: listeners.on_change,
     };
+    owner.take_over_udp_replies(&plan.services);
     owner.follow_edge();
     owner.end_flows();
     owner.update_summary();

@@ -1,7 +1,7 @@
 //! The deputy: a second process that does for Docker Swarm what an agent cannot do once it hangs or was killed.
 //!
 //! dockerd calls the driver when it starts and when it joins a swarm, and its own networks wait up to 30 s for each answer. So the deputy
-//! answers while the agent's heartbeat is missing. When the agent has ended, the deputy hands its DNS clients over to Docker's resolver.
+//! answers while the agent's heartbeat is missing, and closes the containers that start meanwhile. When the agent has ended, the deputy hands its DNS clients over to Docker's resolver.
 //!
 //! Its standard input has the heartbeat, and its standard output is the driver's socket.
 
@@ -12,11 +12,13 @@ use std::{
         fd::{AsFd as _, OwnedFd},
         unix::net,
     },
+    path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, bail};
+use futures_util::FutureExt as _;
 use overlay_docker::plugin::{self, Scope};
 use overlay_model::chain;
 use tokio::{
@@ -28,7 +30,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::{host_network::helper, upkeep::dns};
+use crate::{host_network::helper, owner::close_unguarded, upkeep::dns};
 
 /// The subcommand that calls [`deputise`].
 pub const DEPUTY: &str = "deputy";
@@ -53,14 +55,14 @@ pub(super) struct Deputy {
 }
 
 impl Deputy {
-    pub(super) fn start(listener: &UnixListener) -> Result<Self> {
+    pub(super) fn start(listener: &UnixListener, data_dir: PathBuf) -> Result<Self> {
         let socket = listener.as_fd().try_clone_to_owned();
         let socket = socket.context("could not duplicate the socket for Docker")?;
         let stop = CancellationToken::new();
         let stopping = stop.clone();
         let mut task = JoinSet::new();
         task.spawn(async move {
-            while let Err(error) = supervise(&socket, &stopping).await {
+            while let Err(error) = supervise(&socket, &data_dir, &stopping).await {
                 if stopping
                     .run_until_cancelled(sleep(RETRY_INTERVAL))
                     .await
@@ -84,9 +86,10 @@ impl Deputy {
     }
 }
 
-async fn supervise(socket: &OwnedFd, stop: &CancellationToken) -> Result<()> {
+async fn supervise(socket: &OwnedFd, data_dir: &Path, stop: &CancellationToken) -> Result<()> {
     let (heartbeat, receiver) = pipe::pipe()?;
     let mut deputy = helper::command(DEPUTY)
+        .arg(data_dir)
         .stdin(Stdio::from(receiver.into_nonblocking_fd()?))
         .stdout(socket.try_clone()?)
         .spawn()?;
@@ -103,7 +106,7 @@ async fn supervise(socket: &OwnedFd, stop: &CancellationToken) -> Result<()> {
 }
 
 /// Runs until the agent has ended, and Docker has all its answers.
-pub async fn deputise() -> Result<()> {
+pub async fn deputise(data_dir: PathBuf) -> Result<()> {
     let mut heartbeat = pipe::Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?;
     let socket = net::UnixListener::from(io::stdout().as_fd().try_clone_to_owned()?);
     nix::unistd::dup2_stdout(File::create("/dev/null")?)?;
@@ -118,10 +121,16 @@ pub async fn deputise() -> Result<()> {
                 UnixListener::from_std(socket.try_clone()?)?,
                 CancellationToken::new(),
             );
+            // The agent may have taken their calls before it began to hang. If it returns just now, they must be opened again.
+            for endpoint in close_unguarded(&data_dir, None) {
+                answering.spawn(plugin::describe_again(path.to_owned(), endpoint).map(Ok));
+            }
+            let data_dir = data_dir.clone();
             answering.spawn(plugin::postpone(
                 listener,
                 path.to_owned(),
                 Scope::Swarm,
+                move |id| drop(close_unguarded(&data_dir, Some(id))),
                 returned.clone(),
             ));
             let _returned = returned.drop_guard();

@@ -131,7 +131,9 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     let swarm_socket = docker_socket
         .as_ref()
         .filter(|_| agent.settings.docker.is_for_swarm);
-    let deputy = swarm_socket.map(Deputy::start).transpose()?;
+    let deputy = swarm_socket
+        .map(|it| Deputy::start(it, agent.settings.data_dir.clone()))
+        .transpose()?;
     if let Some(records) = docker_records {
         let driver = docker::run(docker_socket, Arc::clone(&agent), records);
         tasks.spawn_graceful("Docker", driver);

@@ -22,8 +22,8 @@ use tracing::{debug, info, warn};
 
 use crate::{
     docker::{self, CANNOT_START},
-    host_network::{boot, docker_gateway, release_ports, store},
-    owner::Store,
+    host_network::{boot, release_ports, store},
+    owner::{Store, close_unguarded},
 };
 
 /// Time between two looks for the agent.
@@ -61,13 +61,18 @@ pub fn stand_by(config: Option<&Path>, data_dir: PathBuf, run_dir: PathBuf) -> R
             boot::remove_saved_tables(&run_dir);
             let (agent, cancel) = (Client::new(&run_dir), CancellationToken::new());
             let observe = move |event, id: &str| {
-                if let Err(error) = follow(&data_dir, event, id) {
-                    warn!(
-                        error = chain(&*error),
-                        endpoint = id,
-                        ?event,
-                        "could not release a container's ports or close its interface on Docker's gateway"
-                    );
+                // What cannot wait for the agent.
+                match event {
+                    Unserved::Described => drop(close_unguarded(&data_dir, Some(id))),
+                    Unserved::Unpublished => {
+                        if let Err(error) = unpublish(&data_dir, id) {
+                            warn!(
+                                error = chain(&*error),
+                                endpoint = id,
+                                "could not release a container's ports"
+                            );
+                        }
+                    }
                 }
             };
             let refusing = plugin::refuse(
@@ -93,35 +98,18 @@ pub fn stand_by(config: Option<&Path>, data_dir: PathBuf, run_dir: PathBuf) -> R
         })
 }
 
-/// Does what cannot wait for the agent: a removed container must not keep its ports from others, and one that was starting when the
-/// agent failed must not run without its policy.
-fn follow(data_dir: &Path, event: Unserved, id: &str) -> Result<()> {
+/// A removed container must not keep its ports from others.
+fn unpublish(data_dir: &Path, id: &str) -> Result<()> {
     let all = Store::peek(data_dir)?;
-    let Some(endpoint) = all.iter().find(|it| it.id == id) else {
+    let Some(endpoint) = all.iter().find(|it| it.id == id && !it.ports.is_empty()) else {
         return Ok(());
     };
-    match event {
-        Unserved::Unpublished if !endpoint.ports.is_empty() => {
-            let ports = endpoint.ports.iter();
-            release_ports(ports.flat_map(|port| port_keys(port, endpoint.addresses())))?;
-            info!(
-                endpoint = endpoint.name,
-                "released the published ports of a container"
-            );
-        }
-        Unserved::Described if endpoint.has_docker_gateway() => {
-            let mut of_container = all.iter().filter(|it| it.netns == endpoint.netns);
-            if of_container.all(|it| it.bridge_port.is_none())
-                && docker_gateway::close_port_of(&endpoint.netns)?
-            {
-                warn!(
-                    endpoint = endpoint.name,
-                    "the container has no outside access until the agent runs"
-                );
-            }
-        }
-        Unserved::Unpublished | Unserved::Described => {}
-    }
+    let ports = endpoint.ports.iter();
+    release_ports(ports.flat_map(|port| port_keys(port, endpoint.addresses())))?;
+    info!(
+        endpoint = endpoint.name,
+        "released the published ports of a container"
+    );
     Ok(())
 }
 

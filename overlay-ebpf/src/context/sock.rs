@@ -1,10 +1,10 @@
 //! The address in a system call on a socket (`struct bpf_sock_addr`), and the identity of the socket.
 
 use aya_ebpf::{
-    bindings::{BPF_F_CURRENT_NETNS, bpf_sock, bpf_sock_addr},
+    bindings::{BPF_F_CURRENT_NETNS, SO_BINDTODEVICE, SOL_SOCKET, bpf_sock, bpf_sock_addr},
     helpers::{
-        bpf_get_netns_cookie, bpf_get_socket_cookie, bpf_set_retval, bpf_sk_lookup_udp,
-        bpf_sk_release,
+        bpf_get_netns_cookie, bpf_get_socket_cookie, bpf_set_retval, bpf_setsockopt,
+        bpf_sk_lookup_udp, bpf_sk_release,
     },
     programs::{SockAddrContext, SockContext},
 };
@@ -121,6 +121,56 @@ impl Sock {
     #[inline(always)]
     pub(crate) fn mark(&self) -> u32 {
         self.socket().map_or(0, |socket| read(&socket.mark))
+    }
+
+    /// The socket's own port in network byte order, unless it has none yet, or is bound to an address or a device.
+    #[inline(always)]
+    pub(crate) fn wildcard_port(&self) -> Option<[u8; 2]> {
+        let socket = self.socket()?;
+        let port = read(&socket.src_port) as u16;
+        // An IPv6 socket that is bound to an address has a placeholder in `src_ip4`.
+        let is_wildcard = read(&socket.src_ip4) | read(&socket.bound_dev_if) == 0;
+        (port != 0 && is_wildcard).then_some(port.to_be_bytes())
+    }
+
+    /// In `sendmsg`: sets the source address of the datagram, unless the process has chosen one.
+    #[inline(always)]
+    pub(crate) fn suggest_source(&mut self, address: &Address) {
+        let is_v4 = self.is_v4;
+        let context = self.get_mut();
+        if is_v4 {
+            if read(&context.msg_src_ip4) == 0 {
+                write(
+                    &mut context.msg_src_ip4,
+                    u32::from_ne_bytes(address.last_four()),
+                );
+            }
+            return;
+        }
+        let [a, b, c, d] = &mut context.msg_src_ip6;
+        if read(a) | read(b) | read(c) | read(d) == 0 {
+            let [first, second] = address.words.map(split);
+            write(a, first[0]);
+            write(b, first[1]);
+            write(c, second[0]);
+            write(d, second[1]);
+        }
+    }
+
+    /// In `connect`: binds the socket to the device with this name, until the process disconnects it. False if there is none.
+    #[inline(always)]
+    pub(crate) fn bind_to_device(&mut self, name: &[u8; 16]) -> bool {
+        // SAFETY: the context is valid, and the helper only reads the value, which has the size that is passed.
+        let result = unsafe {
+            bpf_setsockopt(
+                self.context.sock_addr.cast(),
+                SOL_SOCKET.cast_signed(),
+                SO_BINDTODEVICE.cast_signed(),
+                name.as_ptr().cast_mut().cast(),
+                16,
+            )
+        };
+        result == 0
     }
 
     #[inline(always)]

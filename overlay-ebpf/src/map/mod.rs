@@ -37,6 +37,7 @@ pub(crate) mod policy;
 mod prefix;
 pub(crate) mod rate_limit;
 pub(crate) mod relay;
+pub(crate) mod reply;
 pub(crate) mod route;
 pub(crate) mod scratch;
 pub(crate) mod service;

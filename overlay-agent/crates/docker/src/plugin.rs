@@ -179,7 +179,8 @@ pub async fn refuse(
 }
 
 /// Stands in for a driver that hangs, until it has `returned` and has got all calls of the meantime at `socket`. Only the calls
-/// for containers that start on the driver's networks wait for it.
+/// for containers that start on the driver's networks wait for it. `described` gets the identifier of an endpoint whose container Docker
+/// will start even without an answer.
 ///
 /// # Errors
 /// The socket failed.
@@ -187,6 +188,7 @@ pub async fn postpone(
     listener: UnixListener,
     socket: PathBuf,
     scope: Scope,
+    described: impl Fn(&str) + Clone + Send + Sync + 'static,
     returned: CancellationToken,
 ) -> io::Result<()> {
     let (queue, mut confirmed) = mpsc::unbounded_channel();
@@ -199,6 +201,9 @@ pub async fn postpone(
             && queue.send((uri.clone(), body.clone())).is_ok()
         {
             return answer(&confirmation);
+        }
+        if let (DESCRIBE, Ok(call)) = (uri.path(), read::<EndpointCall>(&body)) {
+            described(&call.id);
         }
         caught_up.cancelled().await;
         answer(&repeat(&driver, &uri, &body).await)
@@ -214,6 +219,12 @@ pub async fn postpone(
         has_caught_up.cancel();
     };
     tokio::join!(serving, catching_up).0
+}
+
+/// Repeats Docker's last call for a starting container's endpoint at the driver's `socket`.
+pub async fn describe_again(socket: PathBuf, endpoint: String) {
+    let body = json!({ "EndpointID": endpoint }).to_string();
+    repeat(&socket, &Uri::from_static(DESCRIBE), body.as_bytes()).await;
 }
 
 /// The driver's answer to a call that Docker has made earlier.
@@ -518,7 +529,13 @@ mod tests {
         });
         let (returned, mut serving) = (CancellationToken::new(), JoinSet::new());
         serving.spawn(axum::serve(driver, echo).into_future());
-        serving.spawn(postpone(listener, back, Scope::Swarm, returned.clone()));
+        serving.spawn(postpone(
+            listener,
+            back,
+            Scope::Swarm,
+            |_| {},
+            returned.clone(),
+        ));
 
         let others = async {
             for (method, body) in [

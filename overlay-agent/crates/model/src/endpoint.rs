@@ -119,6 +119,13 @@ impl Attachment {
         !self.ports.is_empty() || service.is_some_and(|it| !it.published.is_empty())
     }
 
+    /// Whether it has such clients, and may have no way out for what its container sends from the same ports on its own.
+    pub fn has_reply_path(&self) -> bool {
+        let may_lack_egress =
+            self.has_docker_gateway() || self.is_dockers && self.gateway.is_none();
+        may_lack_egress && self.has_clients() && self.conflict.is_none()
+    }
+
     /// Whether Docker has yet to move its interface into the container.
     pub fn is_unmoved(&self) -> bool {
         self.is_dockers && self.cookie.is_none()

@@ -4,7 +4,7 @@ use std::{fmt, net::IpAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Protocol, PublishedPort, rule::Ports};
+use crate::{MacAddress, PublishedPort};
 
 /// The setting of a host.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub enum GatewayChoice {
     OverlayIpv6,
     /// `ovgw`, because `docker_gwbridge` or its subnet was nearly full.
     OverlayOverflow,
-    /// `ovgw`, because one UDP port of the task is published both with `mode: host` and in the routing mesh.
+    /// `ovgw`, because release 0.6.0 has started the task with one UDP port both in `mode: host` and in the routing mesh.
     OverlaySharedPort,
     /// `ovgw`, because Docker is older than version 28.
     OverlayOldDocker,
@@ -45,7 +45,7 @@ impl GatewayChoice {
             Self::OverlayIpv6 => "it is on a network with IPv6",
             Self::OverlayOverflow => "docker_gwbridge or its subnet was nearly full",
             Self::OverlaySharedPort => {
-                "one of its UDP ports is published both with `mode: host` and in the routing mesh"
+                "release 0.6.0 has started it with one UDP port both in `mode: host` and in the routing mesh"
             }
             Self::OverlayOldDocker => "Docker is older than version 28",
             Self::OverlayRunning => {
@@ -61,21 +61,6 @@ pub struct Joining {
     pub occasion: Occasion,
     /// The ports that its gateway publishes; 0 stands for a port that is chosen later.
     pub ports: Vec<PublishedPort>,
-    /// Its own ports to which those of its service lead, if the cluster knows the service.
-    pub service_targets: Vec<Ports>,
-}
-
-impl Joining {
-    /// Replies from an unbound UDP socket can only be routed by their port, so all its clients must come through one gateway.
-    pub fn shares_udp_port(&self) -> bool {
-        let mut own = self.ports.iter().filter(|it| it.protocol == Protocol::Udp);
-        own.any(|own| {
-            self.service_targets.iter().any(|other| {
-                let (first, last) = own.targets().into_inner();
-                matches!(*other, Ports::Range(Protocol::Udp, from, to) if from <= last && first <= to)
-            })
-        })
-    }
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -94,6 +79,9 @@ pub struct BridgePort {
     /// Index of the host end.
     pub ifindex: u32,
     pub addresses: Vec<IpAddr>,
+    /// Of the container's end. Release 0.6.0 did not save it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mac: Option<MacAddress>,
 }
 
 impl fmt::Display for HostGateway {

@@ -75,7 +75,7 @@ pub use service::{
 pub use tables::{
     BridgePortEntry, EndpointEntry, IdentityEntry, InterfaceEntry, NAMESPACE_NETWORKS,
     NamespaceEntry, NetworkEntry, NodeEntry, OverlayAddress, PeerDevice, PeerEntry, PeerId,
-    PolicyEntry, PortsKey, RouteEntry, RuleKey, Target,
+    PolicyEntry, PortsKey, Replier, ReplyPathEntry, RouteEntry, RuleKey, Target,
 };
 pub use transit::{
     TransitPools, free_transit_pool, last_transit_position, transit_address, transit_conflict,

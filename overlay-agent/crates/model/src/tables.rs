@@ -152,6 +152,26 @@ pub struct BridgePortEntry {
     pub endpoint: u32,
     /// A list that allows the ports which Docker publishes.
     pub published: u64,
+    /// The last four bytes of the container's Ethernet address on the bridge; zeros if that is not known.
+    pub mac_end: [u8; 4],
+}
+
+/// How the programs know the container that sends a packet, where they do not know its endpoint.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum Replier {
+    /// The cookie of its network namespace.
+    Namespace(u64),
+    /// The host end of its interface on `docker_gwbridge`.
+    BridgePort(u32),
+}
+
+/// One of the endpoints at which a container has clients of published ports.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct ReplyPathEntry {
+    /// Its host end.
+    pub ifindex: u32,
+    /// The name of the container's end, padded with zeros.
+    pub name: [u8; 16],
 }
 
 /// The names by which rules know an address.

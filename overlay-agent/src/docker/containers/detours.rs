@@ -104,10 +104,8 @@ impl Detours {
             .agent
             .problems
             .report(Kind::Policy, &namespace.to_string_lossy(), problem);
-        if networks.has_ingress {
-            let ours = endpoints_in(driver, namespace)?;
-            set_closed(namespace, ours, has_rules && networks.may_close()).await?;
-        }
+        let ours = endpoints_in(driver, namespace)?;
+        set_closed(namespace, ours, has_rules && networks.may_close()).await?;
         known.had_rules = Some(has_rules);
         Ok(())
     }

@@ -8,15 +8,14 @@ use std::{fs, os::unix::fs::MetadataExt as _, path::Path, sync::atomic::Ordering
 use overlay_api::ApiError;
 use overlay_docker::engine::{Engine, ListedContainer};
 use overlay_model::{
-    ClusterView, Protocol, ServiceId, TaskState, Vni,
-    policy::{EndpointPolicy, Origin, targets},
-    rule::Ports,
+    TaskState, Vni,
+    policy::{EndpointPolicy, Origin},
 };
 use tokio::{task::spawn_blocking, time::timeout};
 
 use super::{SWARM_SERVICE, networks::Networks, policies, service};
 use crate::{
-    docker::{driver::DockerDriver, labels::SERVICE, service_id},
+    docker::{driver::DockerDriver, labels::SERVICE},
     owner::Amendment,
 };
 
@@ -35,8 +34,6 @@ pub(in crate::docker) struct Starting {
     /// `None` while the cluster does not have its service.
     policy: Option<EndpointPolicy>,
     networks: Networks,
-    /// Its service in Docker Swarm.
-    service: Option<ServiceId>,
 }
 
 impl Starting {
@@ -76,7 +73,6 @@ impl Starting {
             name,
             policy,
             networks,
-            service: listed.labels.get(SWARM_SERVICE).map(|id| service_id(id)),
         })
     }
 
@@ -92,27 +88,6 @@ impl Starting {
             expects_rules: of_service || !policy.rules.is_empty(),
             ..EndpointPolicy::default()
         })
-    }
-
-    /// Its ports to which the routing mesh leads. The cluster may not have those of a new service yet, so this waits for them.
-    /// If they do not come, any UDP port may be among them.
-    pub(in crate::docker) async fn service_targets(&self, driver: &DockerDriver) -> Vec<Ports> {
-        let (Some(id), true, Ok(access)) = (
-            self.service,
-            self.networks.has_ingress,
-            driver.agent.access(),
-        ) else {
-            return Vec::new();
-        };
-        let of = |view: &ClusterView| -> Vec<Ports> {
-            let ports = view.services.get(&id).into_iter().flat_map(|it| &it.ports);
-            ports.map(targets).collect()
-        };
-        let mut views = access.view.clone();
-        match timeout(TIMEOUT, views.wait_for(|view| !of(view).is_empty())).await {
-            Ok(Ok(view)) => of(&view),
-            Ok(Err(_)) | Err(_) => vec![Ports::Range(Protocol::Udp, 0, u16::MAX)],
-        }
     }
 
     /// Its networks, if its interfaces of other drivers must be down in case it has rules.

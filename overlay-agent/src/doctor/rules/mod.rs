@@ -32,7 +32,7 @@ use crate::{
         boot::has_data_plane,
         docker_gateway,
         firewall::{DOCKER_USER, Firewall, legacy_listings, listing::Ruleset, listings},
-        front, host_address, is_own_table, nft_text, nft_text_with_sets,
+        front, host_address, is_own_table, nft_text, nft_text_with_elements,
         port_users::Listeners,
     },
     shared::Shared,
@@ -160,7 +160,7 @@ const LAPSED: &str = "the host forwards the packets of containers, so its output
 /// The commands that put such rules into force.
 fn lapsed_rules(ruleset: &Ruleset, pools: &[IpNet]) -> Vec<String> {
     let with_sets = old_output::needs_sets(ruleset)
-        .then(nft_text_with_sets)
+        .then(|| nft_text_with_elements(&["ruleset"]))
         .flatten();
     let mut native = with_sets.map_or_else(|| ruleset.clone(), |it| without_ours(&it));
     let mut commands = Vec::new();

@@ -70,8 +70,8 @@ impl Rule {
     /// The first pool that its sources overlap.
     fn pool(&self, ruleset: &Ruleset, pools: &[IpNet]) -> Option<IpNet> {
         let (_, source) = self.source.as_ref()?;
-        let sets = ruleset.sets.iter().filter(|(name, _)| name == source);
-        let texts = sets.map(|(_, elements)| elements).chain([source]);
+        let sets = ruleset.sets.iter().filter(|it| it.name == *source);
+        let texts = sets.map(|it| &it.elements).chain([source]);
         let mut nets = texts
             .flat_map(|text| text.split([' ', ',', '-']))
             .filter_map(net);

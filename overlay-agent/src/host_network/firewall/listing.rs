@@ -6,8 +6,22 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Ruleset {
     pub(crate) chains: Vec<Chain>,
-    /// The name of each set with its `@`, and its elements as printed.
-    pub(crate) sets: Vec<(String, String)>,
+    pub(crate) sets: Vec<Set>,
+}
+
+/// A named set or map.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Set {
+    pub(crate) family: String,
+    pub(crate) table: String,
+    /// `set` or `map`.
+    pub(crate) kind: String,
+    /// With the `@` by which rules name it.
+    pub(crate) name: String,
+    /// Whether its elements expire, or come from packets.
+    pub(crate) is_dynamic: bool,
+    /// As printed, in braces. Empty if it has none, and in a terse listing.
+    pub(crate) elements: String,
 }
 
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -101,13 +115,25 @@ impl Ruleset {
                 (2, ["type", _, "hook", ..], Some(chain)) => chain.read_hook(&line),
                 (2, ["comment", ..], Some(_)) if line.ends_with('"') => {}
                 (2, _, Some(chain)) => chain.rules.push(line),
-                (1, [_, name, "{"], None) => {
-                    ruleset.sets.push((format!("@{name}"), String::new()));
+                (1, [kind, name, "{"], None) => {
+                    ruleset.sets.push(Set {
+                        family: table.0.clone(),
+                        table: table.1.clone(),
+                        kind: (*kind).to_owned(),
+                        name: format!("@{name}"),
+                        ..Set::default()
+                    });
                     depth = 2;
                 }
-                (2, ["elements", ..], None) => {
-                    if let Some((_, elements)) = ruleset.sets.last_mut() {
-                        *elements = line;
+                (2, [key @ ("elements" | "flags"), ..], None) => {
+                    match (ruleset.sets.last_mut(), line.split_once("= ")) {
+                        (Some(set), Some((_, elements))) if *key == "elements" => {
+                            elements.clone_into(&mut set.elements);
+                        }
+                        (Some(set), _) => {
+                            set.is_dynamic = line.contains("timeout") || line.contains("dynamic");
+                        }
+                        (None, _) => {}
                     }
                 }
                 (1.., [.., "{"], None) => depth += 1,

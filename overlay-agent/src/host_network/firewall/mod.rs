@@ -5,6 +5,7 @@ mod incompatible;
 mod iptables;
 pub(crate) mod listing;
 mod nftables;
+pub(super) mod others;
 mod placement;
 
 use std::{

@@ -128,7 +128,7 @@ fn admit_ipv6<B: Bytes>(frame: &Frame<B>, interface: &Interface) -> Result<Admit
 }
 
 /// The `ICMPv6` type.
-const ROUTER_SOLICITATION: u8 = 133;
+pub const ROUTER_SOLICITATION: u8 = 133;
 
 #[inline(always)]
 fn advertises_itself<B: Bytes>(frame: &Frame<B>, interface: &Interface) -> bool {

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Counts a drop, and reports one of several. Not inlined: it reads the packet again, so that other code need not
-/// keep what only a report needs.
+/// keep what only a report needs. At a port of Docker's bridge, the report names the host end of the container's endpoint.
 #[inline(never)]
 pub(crate) fn drop(frame: &TcFrame, reason: Reason, hook: Hook, length: u32) {
     if reason == Reason::Housekeeping {
@@ -52,7 +52,13 @@ pub(crate) fn drop(frame: &TcFrame, reason: Reason, hook: Hook, length: u32) {
                 event.vni = frame.0.tunnel().map_or(0, |(_, vni)| vni);
                 read_addresses::<_, 0>(frame, event);
             }
-            Hook::XdpUnderlay | Hook::FromBridged | Hook::ToBridged => {}
+            Hook::FromBridged | Hook::ToBridged => {
+                let port = map::policy::bridge_port(event.ifindex);
+                event.ifindex = port.map_or(0, |port| port.endpoint);
+                event.vni = map::interface::get(event.ifindex).map_or(0, |interface| interface.vni);
+                read_addresses::<_, 0>(frame, event);
+            }
+            Hook::XdpUnderlay => {}
         },
     );
 }
@@ -63,15 +69,6 @@ pub(crate) fn drop_in_xdp(frame: &XdpFrame, reason: Reason, length: u32) {
     let hook = Hook::XdpUnderlay;
     count(reason, hook, (frame.0.ifindex(), length), |event| {
         read_vxlan(frame, event);
-    });
-}
-
-/// The same at a container's port of Docker's bridge. The report names the host end of its `endpoint`.
-#[inline(never)]
-pub(crate) fn drop_at_bridge_port(frame: &TcFrame, reason: Reason, hook: Hook, endpoint: u32) {
-    count(reason, hook, (endpoint, frame.0.length()), |event| {
-        event.vni = map::interface::get(endpoint).map_or(0, |interface| interface.vni);
-        read_addresses::<_, 0>(frame, event);
     });
 }
 

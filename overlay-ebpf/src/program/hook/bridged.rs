@@ -1,5 +1,5 @@
-//! Both directions of a container's port of `docker_gwbridge`. Docker's bridge carries the packets; these programs only count
-//! them for one of the container's endpoints, and apply that endpoint's policy.
+//! Both directions of a container's port of `docker_gwbridge`. Docker's bridge carries the packets; these programs count them for
+//! one of the container's endpoints, and apply that endpoint's policy. They only take the replies to the clients of our published ports.
 
 use overlay_common::{
     event::Hook,
@@ -10,7 +10,7 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     arrival::admission,
-    decision::outbound,
+    decision::{outbound, verdict::Verdict},
     packet::{
         flow,
         header::{ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet},
@@ -26,8 +26,10 @@ use crate::{
     program::{
         TcFrame,
         count::{report, traffic},
+        mesh::stray,
+        outlined::outlined,
         parse::Parsed,
-        policy::{self, PolicyVerdict},
+        policy::{self, PolicyVerdict, Way},
     },
 };
 
@@ -35,6 +37,24 @@ use crate::{
 pub(crate) struct Slots {
     policy: policy::Slots,
     parsed: Slot<Parsed>,
+    stray: stray::Slots,
+    verdict: Slot<Verdict>,
+}
+
+/// The verdict for a container's packet if it is a reply to the client of a published port. No rule applies to those.
+#[inline(always)]
+pub(crate) fn take_reply(frame: &mut TcFrame, slots: &mut Slots) -> Result<Verdict, Reason> {
+    to_container::pull_headers(frame);
+    if frame.0.mark() == MARK_REFUSAL || !is_unicast_ip(frame) {
+        return Ok(Verdict::PASS);
+    }
+    let (length, verdict) = (frame.0.length(), slots.verdict.set(Verdict::PASS));
+    let endpoint = outlined(0, || stray::from_bridged(frame, &mut slots.stray, verdict))?;
+    // A response of the program goes back to the sender, and does not count as sent.
+    if endpoint != 0 && verdict.ifindex != frame.0.ifindex() {
+        traffic::count_sent_by(frame, endpoint, length);
+    }
+    Ok(*verdict)
 }
 
 /// `hook` is one of the two of a bridge port.
@@ -50,24 +70,40 @@ pub(crate) fn decide(frame: &mut TcFrame, hook: Hook, slots: &mut Slots) -> Outc
     }
     let (endpoint, is_ingress) = (port.endpoint, hook == Hook::ToBridged);
     to_container::pull_headers(frame);
+    let is_flooded = is_ingress && is_flooded(frame, port);
     let verdict = match map::interface::get(endpoint) {
         Some(interface) if interface.flags & INTERFACE_POLICY == 0 => Ok(PolicyVerdict::Pass),
-        Some(interface) => apply_policy(frame, (port, interface), is_ingress, &mut slots.policy),
+        Some(interface) => {
+            let way = Way {
+                is_ingress,
+                is_flooded,
+            };
+            apply_policy(frame, (port, interface), way, &mut slots.policy)
+        }
         // The endpoint has a policy, but has lost its address or its network.
         None => Err(Reason::UnknownInterface),
     };
     let (reason, is_refused) = match verdict {
         Ok(PolicyVerdict::Pass) => {
-            count(frame, endpoint, is_ingress);
+            if !is_flooded && is_unicast_ip(frame) {
+                if is_ingress {
+                    traffic::count_received(frame, endpoint, false);
+                    stray::to_bridged(frame, &mut slots.stray);
+                } else {
+                    traffic::count_sent_by(frame, endpoint, frame.0.length());
+                }
+            }
             return Outcome::Deliver;
         }
+        // Nobody has tried to reach this container, and a reset would end the connection of another.
+        _ if is_flooded => (Reason::Housekeeping, false),
         Ok(PolicyVerdict::Refuse) => (Reason::Forbidden, true),
         Ok(PolicyVerdict::TableFull) => (Reason::TableFull, true),
         Ok(PolicyVerdict::Drop) => (Reason::Forbidden, false),
         Ok(PolicyVerdict::Pending) => (Reason::RulesPending, false),
         Err(reason) => (reason, false),
     };
-    report::drop_at_bridge_port(frame, reason, hook, endpoint);
+    report::drop(frame, reason, hook, frame.0.length());
     if !is_refused || to_container::turn_into_refusal(frame, reason, &mut slots.parsed).is_err() {
         return Outcome::Drop;
     }
@@ -79,7 +115,7 @@ pub(crate) fn decide(frame: &mut TcFrame, hook: Hook, slots: &mut Slots) -> Outc
 fn apply_policy(
     frame: &TcFrame,
     endpoint: (&BridgePort, &Interface),
-    is_ingress: bool,
+    way: Way,
     slots: &mut policy::Slots,
 ) -> Result<PolicyVerdict, Reason> {
     // The host would take further VLAN tags off, and route the packet that they hide.
@@ -87,15 +123,13 @@ fn apply_policy(
     if !matches!(ethertype, ETHERTYPE_IPV4 | ETHERTYPE_IPV6 | ETHERTYPE_ARP) {
         return Err(Reason::UnsupportedProtocol);
     }
-    Ok(
-        match policy::at_bridge_port(frame, endpoint, is_ingress, slots)? {
-            Some(verdict) => verdict,
-            None if !is_ingress && ethertype == ETHERTYPE_IPV6 && !stays_on_link(frame)? => {
-                PolicyVerdict::Drop
-            }
-            None => PolicyVerdict::Pass,
-        },
-    )
+    Ok(match policy::at_bridge_port(frame, endpoint, way, slots)? {
+        Some(verdict) => verdict,
+        None if !way.is_ingress && ethertype == ETHERTYPE_IPV6 && !stays_on_link(frame)? => {
+            PolicyVerdict::Drop
+        }
+        None => PolicyVerdict::Pass,
+    })
 }
 
 /// No rule applies to neighbour discovery, but the host would forward it like any other packet.
@@ -108,18 +142,22 @@ fn stays_on_link(frame: &TcFrame) -> Result<bool, Reason> {
         || map::transit::is_own(&destination))
 }
 
-/// As at an endpoint's own interface, ARP and what the bridge floods do not count.
+/// Whether the bridge sends a frame to all its ports: one for a group, or for an Ethernet address that it has not seen lately.
+#[inline(never)]
+fn is_flooded(frame: &TcFrame, port: &BridgePort) -> bool {
+    barrier();
+    frame.header::<Ethernet>(0).is_ok_and(|ethernet| {
+        let [_, _, end @ ..] = ethernet.destination;
+        let own = u32::from_ne_bytes(port.mac_end);
+        ethernet.is_multicast() || own != 0 && own != u32::from_ne_bytes(end)
+    })
+}
+
+/// As at an endpoint's own interface, only such packets count as traffic.
 #[inline(always)]
-fn count(frame: &TcFrame, endpoint: u32, is_ingress: bool) {
+fn is_unicast_ip(frame: &TcFrame) -> bool {
     let ethernet = frame.header::<Ethernet>(0);
-    if !ethernet.is_ok_and(|it| {
+    ethernet.is_ok_and(|it| {
         !it.is_multicast() && matches!(it.ethertype, ETHERTYPE_IPV4 | ETHERTYPE_IPV6)
-    }) {
-        return;
-    }
-    if is_ingress {
-        traffic::count_received(frame, endpoint, false);
-    } else {
-        traffic::count_sent_by(frame, endpoint, frame.0.length());
-    }
+    })
 }

@@ -1,21 +1,27 @@
 //! The socket load balancer: replaces the addresses of services by those of tasks in system calls, and restores them
-//! when a process asks for its peer.
+//! when a process asks for its peer. It also gives replies to the clients of published ports their [source](crate::program::mesh::stray).
 
 use aya_ebpf::programs::SockContext;
 use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
+    flow::FlowKey,
     marks::RESERVATION_MARK,
     node::{ENGINE_DNS, FALLBACK_DNS_PORT, LOOPBACK_DNS_PORT},
     reason::Reason,
+    reply::{ReplyKey, ReplyPath},
     service::{Backend, Port, PortKey, Ring, Vip},
     socket::{
         NAMESPACE_DOCKER, NAMESPACE_HOST, Namespace, OriginalDestination, OriginalDestinationKey,
     },
     walk::Walk,
 };
-use overlay_ebpf::decision::socket::{
-    Decision, Families, Redirect, Request, Tables, decide, hash_of, is_reserved, is_same, to_dns,
+use overlay_ebpf::{
+    decision::socket::{
+        Decision, Families, Redirect, Request, Tables, decide, hash_of, is_reserved, is_same,
+        to_dns,
+    },
+    packet::header::PROTOCOL_UDP,
 };
 
 use crate::{
@@ -24,6 +30,7 @@ use crate::{
     program::{
         count::traffic::{Outcome, count_outcome},
         forward::neighbour,
+        mesh::stray::Search,
     },
 };
 
@@ -35,6 +42,11 @@ pub(crate) fn connect(sock: &mut Sock) -> Allowed {
     } else {
         Families::Both
     };
+    // A connected socket only receives at its source address, so it must get the one that its client reaches. If the container
+    // has renamed the interface, the socket keeps the default route's.
+    if let Some((path, _)) = find_client(sock) {
+        let _is_bound: bool = sock.bind_to_device(&path.name);
+    }
     redirect(sock, families, Walk::SocketConnected, |_| context::random())
 }
 
@@ -46,9 +58,33 @@ pub(crate) fn send(sock: &mut Sock) -> Allowed {
     } else {
         Families::V6
     };
+    if let Some((_, own)) = find_client(sock) {
+        sock.suggest_source(&own);
+    }
     redirect(sock, families, Walk::SocketSent, |sock| {
         hash_of(sock.cookie())
     })
+}
+
+/// If a UDP socket that is bound to no address answers the client of a published port: the endpoint that the client has reached, and
+/// its address.
+#[inline(always)]
+fn find_client(sock: &Sock) -> Option<(&'static ReplyPath, Address)> {
+    if sock.protocol() != PROTOCOL_UDP.into() {
+        return None;
+    }
+    let mut search = Search {
+        key: FlowKey {
+            source: Address::UNSPECIFIED,
+            source_port: sock.wildcard_port()?,
+            destination: sock.address(),
+            destination_port: sock.port(),
+            scope: FlowKey::scope(0, PROTOCOL_UDP),
+        },
+        container: ReplyKey::of_namespace(sock.namespace()),
+    };
+    let (path, _) = search.find()?;
+    Some((path, search.key.source))
 }
 
 /// `getpeername` and `recvmsg`: the process sees the address that it asked for, not the real one.

@@ -10,6 +10,7 @@
 //! | task's node | [`peer`] | recognises the packet that the entry node has sent on unchanged |
 //! | task's node | [`serve`] | tracks both directions; then the packet gets DNAT |
 //! | task's node | [`reply`] | reverses the DNAT for replies, and sends them to the entry node |
+//! | task's node | [`stray`] | finds the replies that would follow the task's default route instead |
 //! | entry node | [`peer`] | sends the replies of tracked connections to the client |
 //!
 //! If the entry node has the task, it does the jobs of both nodes. The host itself translates the ports in [`forwarded`].
@@ -22,6 +23,7 @@ mod peer;
 pub(super) mod port;
 pub(super) mod reply;
 mod serve;
+pub(super) mod stray;
 
 use overlay_common::{address::Address, reason::Reason, switch::mac_number, walk::Walk};
 use overlay_ebpf::{

@@ -99,22 +99,26 @@ fn track(parsed: &Parsed, translation: &mut Translation) -> bool {
 
 /// Loads the translation for a task's ICMP error about a client's packet. False for other errors.
 #[inline(never)]
-fn lookup_quoted(error: &Parsed, quote: &Quote, translation: &mut Translation) -> bool {
+pub(super) fn lookup_quoted(error: &Parsed, quote: &Quote, translation: &mut Translation) -> bool {
     let key = quote.opposite_key(error.key.vni());
     is_same(&error.key.source, &key.source)
         && is_same(&error.key.destination, &key.destination)
         && lookup(&key, translation).is_some()
 }
 
-/// The reverse entry with this key, if its client is outside.
+/// Loads the translation of [`entry`].
 #[inline(always)]
 fn lookup(key: &FlowKey, translation: &mut Translation) -> Option<FlowEntry> {
+    let entry = entry(key)?;
+    translation.load_entry(entry, key);
+    Some(entry)
+}
+
+/// The reverse entry with this key, if its client is outside.
+#[inline(always)]
+pub(super) fn entry(key: &FlowKey) -> Option<FlowEntry> {
     let entry = map::flow::lookup(key)?;
     let flow = entry.flow();
     let is_outside = flow.vni == SCOPE_HOST || flow.vni == map::node::ingress_vni();
-    if flow.kind != FLOW_REVERSE || !is_outside {
-        return None;
-    }
-    translation.load_entry(entry, key);
-    Some(entry)
+    (flow.kind == FLOW_REVERSE && is_outside).then_some(entry)
 }

@@ -59,6 +59,14 @@ pub(super) enum PolicyVerdict {
     TableFull,
 }
 
+/// How a frame passes a port of Docker's bridge.
+#[derive(Clone, Copy)]
+pub(super) struct Way {
+    pub(super) is_ingress: bool,
+    /// Whether the bridge gives it to all containers.
+    pub(super) is_flooded: bool,
+}
+
 /// One packet, seen from the endpoint, and what conntrack knows of it.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 #[derive(FromZeros)]
@@ -82,6 +90,8 @@ struct Check {
     /// False for ARP, neighbour discovery and membership reports, which no rule applies to.
     is_subject: bool,
     is_ingress: bool,
+    /// Whether the packet is not meant for this endpoint in particular, and so stays out of the flow log.
+    is_flooded: bool,
     is_syn: bool,
     is_icmp_query: bool,
     is_icmp_error: bool,
@@ -149,11 +159,11 @@ pub(super) fn ingress(
 pub(super) fn at_bridge_port(
     frame: &TcFrame,
     (port, interface): (&BridgePort, &Interface),
-    is_ingress: bool,
+    way: Way,
     slots: &mut Slots,
 ) -> Result<Option<PolicyVerdict>, Reason> {
     let check = slots.check.zeroed();
-    check.is_ingress = is_ingress;
+    (check.is_ingress, check.is_flooded) = (way.is_ingress, way.is_flooded);
     read::packet(frame, interface, check)?;
     if !check.is_subject {
         return Ok(None);
@@ -321,7 +331,7 @@ fn conclude(check: &mut Check, query: &mut Query) -> PolicyVerdict {
         return PolicyVerdict::Drop;
     }
     let is_new = !check.was_allowed || check.session & SESSION_UNLOGGED != 0;
-    if is_refused || is_new && !is_stray {
+    if !check.is_flooded && (is_refused || is_new && !is_stray) {
         rules::log(check, query);
     }
     if is_refused {

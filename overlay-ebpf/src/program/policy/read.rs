@@ -53,7 +53,12 @@ fn network_layer(frame: &TcFrame, check: &mut Check) -> Result<(), Reason> {
     };
     if !packet.is_v4 && packet.protocol == PROTOCOL_ICMPV6 {
         let kind = *frame.header::<u8>(ETHERNET + size_of::<Ipv6>())?;
-        if kind == NeighbourSolicitation::TYPE || kind == NeighbourAdvertisement::TYPE {
+        if matches!(
+            kind,
+            admission::ROUTER_SOLICITATION
+                | NeighbourSolicitation::TYPE
+                | NeighbourAdvertisement::TYPE
+        ) {
             return Ok(());
         }
     }

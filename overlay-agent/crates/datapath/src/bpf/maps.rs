@@ -14,6 +14,7 @@ use overlay_common::{
     node::Node,
     peer::{Peer, PeerDeviceKey},
     policy::{BridgePort, Identity, Policy, PortsKey, RuleKey},
+    reply::{ReplyKey, ReplyPath},
     route::{BlockKey, Route},
     service::{Backend, ClientKey, Port, PortKey, PortRange, PortRangeKey, Slots, Vip},
     socket::Namespace,
@@ -133,6 +134,7 @@ define_maps! {
     Transit => transit: HashMap<MapData, Address, EndpointKey> = map::TRANSIT,
     Node => node: Array<MapData, Node> = map::NODE,
     Namespace => namespace: HashMap<MapData, u64, Namespace> = map::NAMESPACE,
+    ReplyPath => reply_path: HashMap<MapData, ReplyKey, ReplyPath> = map::REPLY_PATH,
 }
 
 // aya's `Array` does not implement `Debug`.

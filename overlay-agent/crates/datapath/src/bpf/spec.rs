@@ -257,6 +257,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::BridgePort).sized(endpoints),
         MapSpec::of::<LpmTrie<MapData, BlockKey, Subnet>>(map::DIRECT_SUBNET),
         MapSpec::new::<PathKey, Path>(map::DIRECT_PATH, MapType::Hash),
+        table_spec(Table::ReplyPath).sized(endpoints.saturating_mul(2)),
     ]
 }
 

@@ -11,7 +11,8 @@ use overlay_model::{
     BackendEntry, BackendId, BridgePortEntry, ClientKey, Encap, EndpointEntry, IdentityEntry,
     InterfaceEntry, MacAddress, NamespaceEntry, NetworkEntry, NodeEntry, OverlayAddress,
     PeerDevice, PeerEntry, PeerId, PolicyEntry, PortEntry, PortKey, PortPrefix, PortsKey, Protocol,
-    RangeEntry, RingSpan, RouteEntry, RuleKey, SLOTS, Target, VipEntry, Vni,
+    RangeEntry, Replier, ReplyPathEntry, RingSpan, RouteEntry, RuleKey, SLOTS, Target, VipEntry,
+    Vni,
     switch::{List, ListenerKey, LocalMac},
 };
 
@@ -202,7 +203,16 @@ pub(super) fn rows() -> Vec<Row> {
     ]
     .into_iter()
     .chain(policy_rows())
+    .chain(reply_rows())
     .collect()
+}
+
+fn reply_rows() -> [Row; 2] {
+    let entry = ReplyPathEntry {
+        ifindex: 8,
+        name: *b"eth0\0\0\0\0\0\0\0\0\0\0\0\0",
+    };
+    [(Replier::Namespace(9), 0), (Replier::BridgePort(9), 1)].map(|key| Row::ReplyPath(key, entry))
 }
 
 fn policy_rows() -> [Row; 8] {
@@ -249,6 +259,7 @@ fn policy_rows() -> [Row; 8] {
             BridgePortEntry {
                 endpoint: 8,
                 published: 21,
+                mac_end: [1, 2, 3, 4],
             },
         ),
         Row::Policy(8, policy),

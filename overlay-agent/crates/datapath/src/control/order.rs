@@ -83,6 +83,7 @@ mod tests {
         let mut cleared: Vec<Table> = removed.iter().map(|change| change.key().table()).collect();
         cleared.dedup();
         let order = [
+            Table::ReplyPath,
             Table::Namespace,
             Table::Node,
             Table::Transit,

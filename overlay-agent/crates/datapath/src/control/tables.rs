@@ -12,7 +12,7 @@ use overlay_model::{
     BackendEntry, BackendId, BridgePortEntry, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER,
     IdentityEntry, InterfaceEntry, NamespaceEntry, NetworkEntry, NodeEntry, OverlayAddress,
     PeerDevice, PeerEntry, PeerId, PolicyEntry, PortEntry, PortKey, PortPrefix, PortsKey,
-    RangeEntry, RouteEntry, RuleKey, Slots, Target, VipEntry, Vni,
+    RangeEntry, Replier, ReplyPathEntry, RouteEntry, RuleKey, Slots, Target, VipEntry, Vni,
     switch::{ListenerKey, LocalMac},
 };
 
@@ -72,6 +72,8 @@ define_tables! {
     Node((), NodeEntry) in node,
     /// Networks of each network namespace, by cookie.
     Namespace(u64, NamespaceEntry) in namespaces,
+    /// The endpoints through which each container replies to the clients of published ports, by position.
+    ReplyPath((Replier, u32), ReplyPathEntry) in reply_paths,
 }
 
 impl fmt::Display for Key {
@@ -133,6 +135,12 @@ impl fmt::Display for Key {
             }
             Self::Node(()) => f.write_str("this node"),
             Self::Namespace(cookie) => write!(f, "cookie {cookie}"),
+            Self::ReplyPath((Replier::Namespace(cookie), position)) => {
+                write!(f, "endpoint {position} of cookie {cookie}")
+            }
+            Self::ReplyPath((Replier::BridgePort(ifindex), position)) => {
+                write!(f, "endpoint {position} of interface {ifindex}")
+            }
         }
     }
 }

@@ -19,6 +19,9 @@ use super::{
 /// The last priority before the kernel's rule for the main table.
 const BEFORE_MAIN: u32 = 32_765;
 
+/// The first priority after the kernel's own rules.
+const AFTER_MAIN: u32 = 32_768;
+
 impl Socket {
     /// The priority and the source of each rule that has one, in both families.
     pub fn source_rules(&mut self) -> Result<Vec<(u32, IpNet)>, Error> {
@@ -128,6 +131,30 @@ impl Socket {
             }
         }
         Ok(())
+    }
+
+    /// Deletes the rules of [`Self::add_udp_port_rules`] for a table.
+    pub fn delete_udp_port_rules(&mut self, like: IpAddr, table: u32) -> Result<(), Error> {
+        let mut rule = to_table(family(like), table);
+        rule.attributes
+            .push(RuleAttribute::IpProtocol(IpProtocol::Udp));
+        self.delete_all(&rule, "routing rules for UDP ports")
+    }
+
+    /// Adds a rule in the address family of `like`: sockets that are bound to an interface look up their route in `table` if the
+    /// main table has none through that interface. It is no error if there is such a rule.
+    pub fn add_interface_rule(
+        &mut self,
+        like: IpAddr,
+        interface: &str,
+        table: u32,
+    ) -> Result<(), Error> {
+        let mut rule = to_table(family(like), table);
+        rule.attributes.extend([
+            RuleAttribute::Priority(AFTER_MAIN),
+            RuleAttribute::Oifname(interface.to_owned()),
+        ]);
+        self.ensure_rule(rule, format!("a routing rule for {interface}"))
     }
 
     /// Deletes all rules of that kind with this priority, in the address family of `like`.

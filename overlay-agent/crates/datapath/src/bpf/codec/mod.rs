@@ -7,6 +7,7 @@ mod network;
 mod node;
 mod peer;
 mod policy;
+mod reply;
 mod route;
 mod service;
 mod socket;

@@ -55,7 +55,7 @@ impl Codec for BridgePortEntry {
         BridgePort {
             published: self.published,
             endpoint: self.endpoint,
-            _reserved: 0,
+            mac_end: self.mac_end,
         }
     }
 
@@ -63,6 +63,7 @@ impl Codec for BridgePortEntry {
         Some(Self {
             endpoint: value.endpoint,
             published: value.published,
+            mac_end: value.mac_end,
         })
     }
 }

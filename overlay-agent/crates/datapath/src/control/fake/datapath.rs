@@ -64,6 +64,7 @@ impl State {
                 | Row::Vip(..)
                 | Row::Backend(..)
                 | Row::Namespace(..)
+                | Row::ReplyPath(..)
                 | Row::Listener(..)
                 | Row::Ports(..)
                 | Row::Rule(..)

@@ -7,11 +7,14 @@ use std::{
 
 use overlay_model::{
     Attachment, BackendEntry, BackendId, EndpointEntry, FIRST_LOCAL_NUMBER, InterfaceEntry,
-    NamespaceEntry, OverlayAddress, PortEntry, PortKey, PublishedPort, RingSpan, TransitPools,
-    switch::LocalMac,
+    NamespaceEntry, OverlayAddress, PortEntry, PortKey, PublishedPort, Replier, ReplyPathEntry,
+    RingSpan, TransitPools, switch::LocalMac,
 };
 
 use crate::control::{Row, Tables, tables::range_rows};
+
+/// How many endpoints of a container the programs try: `REPLY_PATHS` of overlay-common.
+pub const REPLY_PATHS: u32 = 14;
 
 /// The source addresses that the container may use.
 pub fn interface_row(attachment: &Attachment, pools: TransitPools) -> Row {
@@ -109,6 +112,43 @@ pub fn port_keys(
     })
 }
 
+/// The endpoints through which a container replies to the clients of published ports. `endpoints` are all that it has.
+pub fn reply_rows(endpoints: &[&Attachment]) -> Vec<Row> {
+    let mut paths = endpoints.to_vec();
+    paths.retain(|it| it.has_reply_path());
+    // The programs only try so many, and a service's ports lead to the first network in this order.
+    paths.sort_by_key(|it| (it.ports.is_empty(), !it.has_docker_gateway(), &it.network));
+    let rows = |container| {
+        let positions = paths.iter().zip(0..REPLY_PATHS);
+        positions
+            .map(move |(path, position)| Row::ReplyPath((container, position), reply_path(path)))
+    };
+    let containers: BTreeSet<Replier> = endpoints.iter().flat_map(|it| repliers(it)).collect();
+    containers.into_iter().flat_map(rows).collect()
+}
+
+/// The keys that an endpoint knows of its container.
+pub fn repliers(endpoint: &Attachment) -> impl Iterator<Item = Replier> + use<> {
+    let port = endpoint.bridge_port.as_ref();
+    let port = port.map(|port| Replier::BridgePort(port.ifindex));
+    endpoint
+        .cookie
+        .map(Replier::Namespace)
+        .into_iter()
+        .chain(port)
+}
+
+fn reply_path(endpoint: &Attachment) -> ReplyPathEntry {
+    let mut name = [0; 16];
+    for (place, letter) in name.iter_mut().zip(endpoint.interface.bytes()) {
+        *place = letter;
+    }
+    ReplyPathEntry {
+        ifindex: endpoint.host_ifindex,
+        name,
+    }
+}
+
 /// The tables of all endpoints that have no address conflict.
 pub fn local_tables<'a>(
     attachments: impl IntoIterator<Item = &'a Attachment>,
@@ -116,7 +156,7 @@ pub fn local_tables<'a>(
 ) -> Tables {
     let attachments = attachments.into_iter();
     let mut rows = Vec::new();
-    let mut namespaces: BTreeMap<u64, NamespaceEntry> = BTreeMap::new();
+    let mut containers: BTreeMap<u64, Vec<&Attachment>> = BTreeMap::new();
     for attachment in attachments.filter(|attachment| attachment.conflict.is_none()) {
         rows.push(interface_row(attachment, pools));
         rows.extend(endpoint_rows(attachment));
@@ -124,13 +164,19 @@ pub fn local_tables<'a>(
         rows.extend(transit_rows(attachment, pools));
         rows.extend(published_rows(attachment));
         if let Some(cookie) = attachment.cookie {
-            let entry = namespaces.entry(cookie).or_default();
-            *entry = entry.with(attachment.vni, attachment.is_dockers);
+            containers.entry(cookie).or_default().push(attachment);
         }
     }
-    let namespaces = namespaces.into_iter();
-    let namespaces = namespaces.map(|(cookie, entry)| Row::Namespace(cookie, entry));
-    Tables::default().with_rows(rows.into_iter().chain(namespaces))
+    for (cookie, endpoints) in containers {
+        let entry = endpoints
+            .iter()
+            .fold(NamespaceEntry::default(), |entry, it| {
+                entry.with(it.vni, it.is_dockers)
+            });
+        rows.push(Row::Namespace(cookie, entry));
+        rows.extend(reply_rows(&endpoints));
+    }
+    Tables::default().with_rows(rows)
 }
 
 /// The number of an endpoint's address among the backends. The kernel counts interfaces up for as long as it

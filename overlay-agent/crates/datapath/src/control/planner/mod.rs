@@ -29,8 +29,8 @@ pub use cluster::{Cluster, Plan};
 pub use edge::{forwarded, front, further_gateway};
 pub use listeners::{Listeners, RemoteListeners};
 pub use local::{
-    endpoint_rows, interface_row, local_tables, port_keys, published_rows, station_row,
-    transit_rows,
+    REPLY_PATHS, endpoint_rows, interface_row, local_tables, port_keys, published_rows, repliers,
+    reply_rows, station_row, transit_rows,
 };
 pub use remote::{
     Facts, OVERHEAD_V4, OVERHEAD_V6, blocks, gateway_mtu, guard_hooks, overhead, remote_tables,

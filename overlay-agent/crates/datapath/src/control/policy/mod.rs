@@ -12,8 +12,8 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    Attachment, BridgePortEntry, ClusterNetwork, IdentityEntry, OverlayAddress, PolicyEntry,
-    ServiceId, Vni,
+    Attachment, BridgePortEntry, ClusterNetwork, IdentityEntry, MacAddress, OverlayAddress,
+    PolicyEntry, ServiceId, Vni,
     policy::{Direction, Names, ServicePolicy, targets},
     rule::{Peer, Rule},
 };
@@ -157,6 +157,7 @@ impl Policies {
         let entry = BridgePortEntry {
             endpoint: endpoint.host_ifindex,
             published: self.hold(&List::new(rules.iter(), None)),
+            mac_end: port.mac.map_or([0; 4], |MacAddress([_, _, end @ ..])| end),
         };
         self.remove_bridge_port(endpoint);
         self.bridge_ports

@@ -92,6 +92,33 @@ impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
         self.put(Row::Namespace(cookie, entry))
     }
 
+    /// Writes the reply paths of a container after one of its endpoints, which was `before`, has changed or gone. `endpoints` are all
+    /// that the container has now.
+    pub fn update_reply_paths(
+        &mut self,
+        before: &Attachment,
+        endpoints: &[&Attachment],
+    ) -> Result<(), OperationError> {
+        let mut connected = endpoints.to_vec();
+        connected.retain(|it| it.conflict.is_none() && it.cookie.is_some());
+        let rows = planner::reply_rows(&connected);
+        for row in &rows {
+            if self.stored(&row.key())? != Some(*row) {
+                self.put(*row)?;
+            }
+        }
+        let all = endpoints.iter().copied().chain([before]);
+        for container in all.flat_map(planner::repliers) {
+            for position in 0..planner::REPLY_PATHS {
+                let key = Key::ReplyPath((container, position));
+                if rows.iter().all(|row| row.key() != key) && self.stored(&key)?.is_some() {
+                    self.take(key)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The entry of a namespace for the socket programs.
     fn namespace(&self, cookie: u64) -> Result<NamespaceEntry, OperationError> {
         Ok(match self.stored(&Key::Namespace(cookie))? {

@@ -161,6 +161,7 @@ fn a_bridge_port_passes_from_one_endpoint_to_another_and_goes_with_the_last() {
     for endpoint in [&mut first, &mut second] {
         world.reconciler.add(endpoint).unwrap();
         endpoint.bridge_port = Some(BridgePort {
+            mac: None,
             ifindex: PORT,
             addresses: Vec::new(),
         });
