@@ -2,14 +2,18 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fs,
     net::Ipv4Addr,
+    process::{Command, Stdio},
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
 };
 
 use overlay_tests::{
-    Container, Host, Namespace, Swarm,
+    Container, Host, Namespace, Swarm, eventually,
+    process::Daemon,
+    swarm::AGREED,
     traffic::{DnsAnswer, DnsLoad, DnsResults},
     words,
 };
@@ -209,4 +213,61 @@ fn an_endpoint_with_too_many_aliases_is_found_by_its_name_and_the_first_ones() {
     swarm[1]
         .overlay(&asking)
         .expect("the other node knows the names");
+}
+
+/// Lets the agent's calls of `fsync` hang until this is dropped, and waits until `write` has caused one.
+fn hang_in_fsync(host: &Host, write: impl FnOnce()) -> Daemon {
+    let log = host.run_dir().join("strace.log");
+    fs::write(&log, "").expect("a log");
+    let has = |text| fs::read_to_string(&log).is_ok_and(|it| it.contains(text));
+    let mut strace = Command::new("strace");
+    strace.args(words(
+        "--follow-forks --trace=fsync,fdatasync --inject=fsync,fdatasync:delay_enter=600s --attach",
+    ));
+    strace.arg(host.agent_pid().expect("an agent").to_string());
+    let strace = Daemon::start("strace", &mut strace, &log).expect("strace");
+    eventually(AGREED, "strace does not attach", || has("attached"));
+    write();
+    eventually(AGREED, "the agent writes nothing", || has("sync("));
+    strace
+}
+
+#[test]
+fn no_answer_waits_for_the_disk() {
+    let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
+    swarm.network("blue", &[]).expect("a network");
+    let clients = [0, 1].map(|place| {
+        swarm
+            .guest(place, "blue", &format!("on-{place}"))
+            .expect("a client")
+            .0
+    });
+
+    // The worker writes its view, and the manager its log. Which thread does that varies.
+    for (round, place) in [1, 1, 1, 1, 0].into_iter().enumerate() {
+        let mut create = swarm[0].cli(&[
+            "service",
+            "create",
+            "--network=blue",
+            &format!("web{round}"),
+        ]);
+        let mut creating = None;
+        let mut strace = hang_in_fsync(&swarm[place], || {
+            creating = create.stdout(Stdio::null()).spawn().ok();
+        });
+
+        let load = DnsLoad {
+            from: clients[place].namespace(),
+            server: SERVER.parse().expect("an address"),
+            names: &[&format!("on-{place}")],
+            per_second: 20,
+            window: None,
+            processor: None,
+        };
+        let results = load.run_for(Duration::from_secs(1)).expect("queries");
+
+        strace.stop().expect("a disk again");
+        assert_eq!(results.lost(), 0, "round {round}");
+        creating.expect("a command").wait().expect("its end");
+    }
 }

@@ -4,9 +4,10 @@ use std::{fs, time::Duration};
 
 use overlay_cluster::node::Disk;
 use overlay_tests::{
-    Container, Swarm, interrupt,
+    Container, Service, Swarm, interrupt,
+    service::{PORT, await_service},
     swarm::{AGREED, Role, await_reply},
-    traffic::{Flood, ping},
+    traffic::{Flood, Outcome, ping},
 };
 use serde_json::Value;
 
@@ -183,4 +184,42 @@ fn every_manager_lists_the_version_of_every_node() {
             });
         }
     }
+}
+
+/// The agent keeps its predecessor's tasks for ten seconds if it hears nothing of them. So this would see them, unless the machine is
+/// very slow.
+#[test]
+fn a_restarted_agent_uses_no_task_that_has_ended() {
+    let mut swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
+    swarm.network("blue", &[]).expect("a network");
+    let (client, _) = swarm.guest(1, "blue", "client").expect("a container");
+    let [(replaced, old), (emptied, last)] = ["replaced", "emptied"].map(|name| {
+        let mut service = Service::create(&swarm, name, &["--network=blue"]).expect("a service");
+        service.start_task(0).expect("a task");
+        let target = service.asked_by(&client, 1, "blue").expect("a virtual IP");
+        await_service(&target).expect("an answer");
+        (target, service.into_tasks())
+    });
+
+    swarm.host_mut(1).stop_agent().expect("a stop");
+    for task in old.iter().chain(&last) {
+        swarm[0].overlay(&["detach", task.name()]).expect("detach");
+    }
+    let (new, _) = swarm
+        .guest_with(0, "blue", "new", &["--service=replaced"])
+        .expect("a task");
+    let _server = new.namespace().listen(("0.0.0.0", PORT)).expect("a server");
+    swarm.host_mut(1).start_agent().expect("a start");
+
+    let connect = |to| client.namespace().connect(to, Duration::from_secs(3));
+    interrupt::eventually(AGREED, "the new task is unknown", || {
+        connect(replaced.to).is_ok()
+    });
+    for _ in 0..20 {
+        connect(replaced.to).expect("the new task");
+    }
+    assert_eq!(
+        emptied.request().expect("a request").outcome,
+        Outcome::Refused
+    );
 }

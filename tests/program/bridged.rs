@@ -16,10 +16,11 @@ use overlay_common::{
     interface::{INTERFACE_POLICY, Interface},
     marks::MARK_REFUSAL,
     policy::{
-        ALL_PORTS, BridgePort, INTERNET, Identity, KIND_IPV4, KIND_NAME, POLICY_PENDING, Policy,
-        PortsKey, RuleKey,
+        ALL_PORTS, BridgePort, INTERNET, Identity, KIND_IPV4, KIND_NAME, LogEntry, LogKey,
+        POLICY_PENDING, Policy, PortsKey, RuleKey,
     },
     reason::Reason,
+    walk::Walk,
 };
 
 use crate::{
@@ -56,7 +57,7 @@ fn with_policy(flags: u32) -> Fixture {
     let port = BridgePort {
         published: PUBLISHED,
         endpoint: ENDPOINT,
-        _reserved: 0,
+        mac_end: [0; 4],
     };
     let mut ports: HashMap<_, u32, BridgePort> = fixture.map(map::BRIDGE_PORT);
     ports.insert(1, port, 0).expect("insert");
@@ -234,4 +235,29 @@ fn the_port_is_closed_while_the_policy_is_unknown_and_open_without_one() {
         .insert(ENDPOINT, without_policy, 0)
         .expect("insert");
     assert_passes(&mut fixture, FROM_BRIDGED, &packet);
+}
+
+#[test]
+fn what_the_bridge_floods_is_neither_refused_nor_counted_as_a_drop() {
+    let mut fixture = with_policy(0);
+    let mut ports: HashMap<_, u32, BridgePort> = fixture.map(map::BRIDGE_PORT);
+    let [_, _, mac_end @ ..] = SERVER_MAC;
+    let port = BridgePort {
+        mac_end,
+        ..ports.get(&1, 0).expect("the port")
+    };
+    ports.insert(1, port, 0).expect("insert");
+    let own = segment((LAN, 40_000), (OWN, 81), SYN);
+    let addressed = |mac: [u8; 6]| [&mac, &own[6..]].concat();
+    let lldp = packet::ethernet(CLIENT_MAC, [1, 0x80, 0xc2, 0, 0, 0x0e], 0x88cc, &[0; 46]);
+
+    for frame in [addressed([2, 9, 9, 9, 9, 9]), addressed([0xff; 6]), lldp] {
+        let outcome = fixture.run(TO_BRIDGED, &frame);
+
+        assert_eq!((outcome.action, outcome.reasons), (Action::Drop, vec![]));
+        assert_eq!(outcome.walks, [(Walk::Consumed, 1)]);
+    }
+    let log: HashMap<_, LogKey, LogEntry> = fixture.map(map::FLOW_LOG);
+    assert_eq!(log.keys().count(), 0);
+    assert_reset(&mut fixture, [TO_BRIDGED, FROM_BRIDGED], &own);
 }

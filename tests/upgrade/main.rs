@@ -2,7 +2,6 @@
 //! upgrade --from COMMIT` builds the earlier programs and runs this.
 
 #![forbid(unsafe_code)]
-#![expect(clippy::print_stdout, reason = "notes are for the report")]
 
 mod addresses;
 mod connections;

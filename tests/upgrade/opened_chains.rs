@@ -6,10 +6,8 @@ use overlay_tests::{Binaries, Session, Swarm, Wiring, process, traffic::ping};
 #[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
 fn the_upgrade_waits_until_the_administrator_has_opened_the_chains() {
     let former = Binaries::former().expect("the earlier release");
-    if !former.precede(5).expect("a version") {
-        println!("note: only releases before 0.5.0 pass closed forward chains");
-        return;
-    }
+    let is_old = former.precede(5).expect("a version");
+    overlay_tests::require(is_old, "an earlier release than 0.5.0");
     let session = Session::for_test().expect("a session");
     let mut swarm =
         Swarm::besides(session, Wiring::default(), &["a", "x"], 1, &former, "").expect("a swarm");

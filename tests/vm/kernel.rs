@@ -73,10 +73,7 @@ fn modules_can_be_loaded() {
 
 #[test]
 fn a_kernel_that_is_too_old_is_refused_with_the_reason() {
-    if release() >= OLDEST {
-        // All other tests run an agent on this kernel.
-        return;
-    }
+    overlay_tests::require(release() < OLDEST, "a kernel that is too old");
     let (session, underlay) =
         Underlay::for_test(&["a", "b"], Wiring::direct()).expect("an underlay");
     let config = cluster::config(underlay.machines());

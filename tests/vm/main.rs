@@ -210,10 +210,7 @@ fn the_doctor_names_what_the_kernel_lacks(pair: &Pair) {
 }
 
 fn what_the_kernel_lacks_is_refused_where_it_was_asked_for() {
-    if has_tcx() {
-        // All other tests attach their programs this way.
-        return;
-    }
+    overlay_tests::require(!has_tcx(), "a kernel without TCX");
     let (session, underlay) =
         Underlay::for_test(&["a", "b"], Wiring::direct()).expect("an underlay");
     let config = cluster::config(underlay.machines()).attach(Attach::Tcx);

@@ -12,11 +12,13 @@ use overlay_tests::{
 use super::{INTERVAL, exchange_messages, kernel::has_netkit};
 
 /// Two hosts with containers; `None` if the kernel lacks such pairs, after a check that it reports so.
-fn pair() -> Option<Pair> {
-    let with_netkit = |config: StaticConfig| config.interfaces(Interfaces::Netkit);
-    if has_netkit() {
-        return Some(Pair::with(with_netkit).expect("a pair"));
-    }
+fn with_netkit(config: StaticConfig) -> StaticConfig {
+    config.interfaces(Interfaces::Netkit)
+}
+
+#[test]
+fn netkit_is_refused_where_the_kernel_lacks_it() {
+    overlay_tests::require(!has_netkit(), "a kernel without netkit");
     let (session, underlay) =
         Underlay::for_test(&["a", "b"], Wiring::direct()).expect("an underlay");
     let config = with_netkit(cluster::config(underlay.machines()));
@@ -29,7 +31,6 @@ fn pair() -> Option<Pair> {
     assert!(error.contains("upgrade to Linux 6.12 or newer"), "{error}");
     let links = link::list(&machine.namespace).expect("links");
     assert_eq!(links.len(), 2, "nothing is left: {links:?}");
-    None
 }
 
 /// TCP and UDP in both families between two containers of one host, in both directions.
@@ -45,7 +46,8 @@ fn exchange_locally(one: &Guest, other: &Guest) {
 
 #[test]
 fn netkit_interfaces_do_all_that_veth_interfaces_do_and_beside_them() {
-    let Some(mut pair) = pair() else { return };
+    overlay_tests::require(has_netkit(), "a kernel with netkit");
+    let mut pair = Pair::with(with_netkit).expect("a pair");
     assert_eq!(pair.one.eth0.link.mac, mac_of_v4(pair.one.v4()));
     let links = pair.a.namespace().exec("ip", &["-d", "link"]);
     assert!(

@@ -42,6 +42,9 @@ const EXCLUDED: [&str; 3] = ["doc", "locale", "man"];
 /// The release of Debian whose Docker a default run has. Its version changes, so the tests print it.
 pub(crate) const DEFAULT_RELEASE: &str = "sid";
 
+/// The release whose Docker is too old for its gateway to serve our containers. One test has it.
+pub(crate) const OLD_RELEASE: &str = "trixie";
+
 /// The releases of Debian with Docker, each with the version by which it is also known, and its packages.
 const ENGINES: [(&str, &str, &[&str]); 3] = [
     (
@@ -49,7 +52,7 @@ const ENGINES: [(&str, &str, &[&str]); 3] = [
         "28",
         &["docker.io", "docker-cli", "iptables"],
     ),
-    ("trixie", "26", &["docker.io", "docker-cli", "iptables"]),
+    (OLD_RELEASE, "26", &["docker.io", "docker-cli", "iptables"]),
     ("bookworm", "20", &["docker.io", "iptables"]),
 ];
 

@@ -5,7 +5,7 @@ mod generated;
 mod paths;
 
 use std::{
-    io::{self, Read as _, Write as _},
+    io::{self, Read as _},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket},
     time::Duration,
 };
@@ -296,16 +296,13 @@ impl Scene {
 
 fn filter_bridges(scene: &Scene, family: Family, value: u8) {
     let key = format!("net.bridge.bridge-nf-call-{}", family.iptables);
-    if std::path::Path::new("/proc/sys/net/bridge").exists() {
+    let has_filter = std::path::Path::new("/proc/sys/net/bridge").exists();
+    overlay_tests::require(has_filter || value == 0, "a kernel with br_netfilter");
+    if has_filter {
         scene
             .host()
             .sysctl(&key, &value.to_string())
             .expect("a setting");
-    } else {
-        drop(writeln!(
-            io::stdout(),
-            "note: this kernel lacks br_netfilter"
-        ));
     }
 }
 

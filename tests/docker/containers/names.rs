@@ -109,6 +109,8 @@ pub(crate) fn bridges_and_our_networks_are_searched_in_one_order(scene: &Scene) 
         let options = format!("--network {network} --network-alias db");
         scene.run(place, &format!("db-{network}"), &options)
     };
+    let help = scene.sh(A, "docker network connect --help");
+    overlay_tests::require(help.contains("gw-priority"), "Docker 28 or later");
     let (app, black, blue, web) = (db(A, "app"), db(A, "black"), db(B, "blue"), db(A, "web"));
     scene.run(A, "first", "--network blue").reaches(&blue);
 
@@ -118,14 +120,6 @@ pub(crate) fn bridges_and_our_networks_are_searched_in_one_order(scene: &Scene) 
             ("web", middle.address(name)),
             ("name=web,gw-priority=1", web.address("web")),
         ] {
-            if other.contains("gw-priority")
-                && !scene
-                    .sh(A, "docker network connect --help")
-                    .contains("gw-priority")
-            {
-                println!("note: this Docker has no gw-priority");
-                continue;
-            }
             let ask =
                 format!("docker run --rm --network {name} --network {other} box:1 dig +short db");
             assert_eq!(scene.sh(A, &ask), expected, "{name} and {other}");

@@ -8,7 +8,7 @@ use crate::{
     secrets::STOP_AGENT,
 };
 
-const SIGNAL: &str = "systemctl kill --kill-whom main overlay-agent --signal";
+pub(crate) const SIGNAL: &str = "systemctl kill --kill-whom main overlay-agent --signal";
 
 /// Runs a command in the task on host b.
 const INSIDE: &str = "docker exec $(docker ps --quiet --filter name=near)";
@@ -20,7 +20,7 @@ const STORED: &str = "nsenter --net=$(docker inspect --format '{{.NetworkSetting
     ss --listening --tcp --udp --processes | grep overlay-agent | awk '/systemd/ { count++ } END { print NR ? count + 0 : \"none\" }'";
 
 /// Keeps systemd from ending a frozen agent.
-const NO_WATCHDOG: &str = r"unit=/run/systemd/system/overlay-agent.service.d; mkdir -p $unit
+pub(crate) const NO_WATCHDOG: &str = r"unit=/run/systemd/system/overlay-agent.service.d; mkdir -p $unit
     printf '[Service]\nWatchdogSec=0\n' >$unit/patient.conf; systemctl daemon-reload; systemctl restart overlay-agent";
 
 impl Scene {

@@ -7,7 +7,11 @@ use std::{
     time::Duration,
 };
 
-use overlay_tests::traffic::{RequestKind, Target};
+use overlay_tests::{
+    debian::OLD_DOCKER_TREE,
+    require,
+    traffic::{RequestKind, Target},
+};
 
 use crate::{
     A, AGREED, B, CLIENT, NAMES, SERVICE, Scene,
@@ -21,30 +25,37 @@ const TASK: &str = "docker exec $(docker ps --quiet --filter name=proxy)";
 const REFUSED: u8 = 7;
 
 impl Scene {
-    /// A swarm of `a` alone, with a task `proxy`. Both hosts have a server at port 80. `None` if Docker is too old.
-    fn with_proxy(labels: &str) -> Option<Self> {
+    /// A swarm of `a` alone, with a task `proxy`. Both hosts have a server at port 80.
+    fn with_proxy(labels: &str) -> Self {
         let scene = Self::boot(&NAMES[..=B]);
+        scene.require_docker(28);
+        scene.start_proxy(labels);
+        scene
+    }
+
+    fn start_proxy(&self, labels: &str) {
         let (own, server) = (
-            scene.0.address(A),
+            self.0.address(A),
             "docker run --detach --network host box:1",
         );
-        scene.sh(A, overlay_tests::debian::docker::INSTALL_PACKAGE);
-        scene.sh(B, server);
-        scene.sh(A, &format!(
+        self.sh(A, overlay_tests::debian::docker::INSTALL_PACKAGE);
+        self.sh(B, server);
+        self.sh(A, &format!(
             "{server}; docker swarm init --advertise-addr {own}
             docker network create --driver overlay-ebpf:latest --attachable ours
             {SERVICE} --name proxy --network ours {labels} --publish mode=host,published=8080,target=80 --publish 8081:80 \
                 --publish 8081:80/udp box:1"
         ));
         for port in [8080, 8081] {
-            scene.port(A, port).await_answer(AGREED).expect("an answer");
+            self.port(A, port).await_answer(AGREED).expect("an answer");
         }
-        if scene.has_docker_gateway(A) {
-            return Some(scene);
-        }
-        println!("note: this Docker is too old for its gateway to serve our containers");
-        assert_eq!(scene.gateway_of("proxy"), "overlay");
-        None
+    }
+
+    pub(crate) fn require_docker(&self, major: u32) {
+        require(
+            self.docker_version(A) >= major,
+            &format!("Docker {major} or later"),
+        );
     }
 
     pub(crate) fn has_docker_gateway(&self, place: usize) -> bool {
@@ -59,7 +70,7 @@ impl Scene {
         major.parse().expect("a version")
     }
 
-    fn gateway_of(&self, container: &str) -> String {
+    pub(crate) fn gateway_of(&self, container: &str) -> String {
         let inspect = format!(
             "overlay endpoint inspect $(docker ps --format '{{{{.Names}}}}' --filter name={container}) |
             grep -oP -m1 '\"gateway\": \"\\K[^\"]+'"
@@ -95,9 +106,7 @@ impl Scene {
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn docker_serves_the_ports_and_the_egress_of_a_new_host() {
-    let Some(scene) = Scene::with_proxy("") else {
-        return;
-    };
+    let scene = Scene::with_proxy("");
     let (own, outside) = (scene.0.address(A), scene.0.address(B));
 
     assert_eq!(scene.gateway_of("proxy"), "docker");
@@ -250,7 +259,7 @@ fn one_udp_socket_answers_at_both_kinds_of_port(scene: &Scene) {
         };
         target.await_answer(AGREED).expect("an answer");
     }
-    assert_eq!(scene.gateway_of("both"), "overlay-shared-port");
+    assert_eq!(scene.gateway_of("both"), "docker");
 }
 
 fn a_rule_for_our_gateway_is_reported(scene: &Scene) {
@@ -271,6 +280,14 @@ fn a_rule_for_our_gateway_is_reported(scene: &Scene) {
         subnet=$(tr -s ' \n' ' ' </tmp/doctor | grep -o '[0-9.]*/[0-9]* in place of the pool' | cut -d' ' -f1)
         iptables --insert DOCKER-USER --source $subnet --destination 203.0.113.10 --jump DROP
         overlay doctor",
+    );
+    scene.sh(
+        A,
+        r"iptables --insert DOCKER-USER --source 172.18.128.7 --destination 203.0.113.11 --jump ACCEPT
+        if overlay doctor >/tmp/doctor; then exit 1; fi
+        tr -s ' \n' ' ' </tmp/doctor | grep 'a part of the transit pool.*203.0.113.11.*network policies'
+        if grep 'in place of' /tmp/doctor; then exit 1; fi
+        iptables --delete DOCKER-USER 1",
     );
 }
 
@@ -323,9 +340,7 @@ fn assert_answers(mut connection: TcpStream) {
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn policies_hold_at_dockers_gateway_and_leave_it_the_ports() {
-    let Some(scene) = Scene::with_proxy("--label overlay.allow-to=none") else {
-        return;
-    };
+    let scene = Scene::with_proxy("--label overlay.allow-to=none");
     let outside = scene.0.address(B);
     assert_eq!(scene.gateway_of("proxy"), "docker");
     scene.sh(A, &scene.to_outside(TASK, REFUSED));
@@ -352,10 +367,42 @@ fn policies_hold_at_dockers_gateway_and_leave_it_the_ports() {
     scene.sh(A, &scene.to_outside(TASK, REFUSED));
     load.stop().expect("requests").assert_answered();
 
+    what_the_bridge_floods_is_no_flow_and_gets_no_reset(&scene);
     an_audit_sees_the_outside(&scene);
     the_hosts_own_dnat_opens_no_unpublished_port(&scene);
     a_container_keeps_its_policy_while_its_networks_change(&scene);
     a_container_that_starts_as_the_agent_fails_is_closed(&scene);
+}
+
+/// The host talks to groups on the bridge, and then to a container whose Ethernet address the bridge has forgotten.
+fn what_the_bridge_floods_is_no_flow_and_gets_no_reset(scene: &Scene) {
+    scene.sh(A, &format!(
+        "{RUN} --name idle --label overlay.allow-from=none --label overlay.allow-to=none box:1
+        {RUN} --name called --publish 8070:81 box:1 python3 -Sc 'import socket, time; s = socket.create_server((\"\", 81)); time.sleep(999)'"
+    ));
+    let connect = format!(
+        "timeout 3 bash -c ': </dev/tcp/{}/8070'",
+        scene.0.address(A)
+    );
+    scene.await_success(B, &connect);
+    let drops = "overlay stats | grep --word-regexp --extended-regexp 'forbidden|unsupported-protocol' || true";
+    let before = scene.sh(A, drops);
+
+    scene.sh(
+        A,
+        "ping -c1 -W1 -b 172.18.255.255 || true; ping -c1 -W1 ff02::1%docker_gwbridge || true",
+    );
+    for _ in 0..3 {
+        scene.sh(A, "ip link set docker_gwbridge type bridge fdb_flush");
+        scene.sh(B, &connect);
+    }
+
+    assert_eq!(scene.sh(A, drops), before);
+    let flows = scene.sh(
+        A,
+        "overlay flows --network ours; docker rm --force idle called >&2",
+    );
+    assert!(!flows.contains("idle"), "{flows}");
 }
 
 fn an_audit_sees_the_outside(scene: &Scene) {
@@ -489,10 +536,7 @@ fn a_failed_agent_leaves_the_port_of_a_removed_container_to_docker() {
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn containers_of_dockers_nftables_backend_reach_our_ports() {
     let scene = Scene::boot(&NAMES[..=A]);
-    if scene.docker_version(A) < 29 {
-        println!("note: this Docker has no backend for nftables");
-        return;
-    }
+    scene.require_docker(29);
     scene.sh(
         A,
         r#"sed --in-place 's/{/{"firewall-backend": "nftables", /' /etc/docker/daemon.json
@@ -523,6 +567,7 @@ fn containers_of_dockers_nftables_backend_reach_our_ports() {
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn the_bridges_host_binding_holds_with_both_gateways() {
     let scene = Scene::installed(&NAMES[..=A]);
+    scene.require_docker(28);
     let own = scene.0.address(A);
     scene.sh(A, &format!(
         "docker network create --opt com.docker.network.bridge.name=docker_gwbridge --subnet 172.18.0.0/16 \
@@ -536,6 +581,7 @@ fn the_bridges_host_binding_holds_with_both_gateways() {
             {SERVICE} --name {gateway} --network ours --publish mode=host,published={port},target=80 box:1"
         ));
         scene.await_success(A, &format!("curl --max-time 2 127.0.0.1:{port}"));
+        assert_eq!(scene.gateway_of(&format!("^{gateway}")), gateway);
         assert!(
             !scene
                 .port(A, port)
@@ -545,4 +591,68 @@ fn the_bridges_host_binding_holds_with_both_gateways() {
             "{gateway}"
         );
     }
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn with_docker_26_the_agents_gateway_has_the_ports_the_egress_and_the_policies() {
+    let scene = Scene::boot_from(OLD_DOCKER_TREE, &NAMES[..=B]);
+    assert_eq!(scene.docker_version(A), 26);
+
+    scene.start_proxy("--label overlay.allow-to=none");
+
+    assert_eq!(scene.gateway_of("proxy"), "overlay");
+    let datagrams = Target {
+        kind: RequestKind::Udp,
+        ..scene.port(A, 8081)
+    };
+    datagrams.await_answer(AGREED).expect("an answer");
+    scene.sh(A, &scene.to_outside(TASK, REFUSED));
+    scene.sh(
+        A,
+        "docker run --rm --network ours box:1 curl --max-time 10 proxy",
+    );
+    scene.set_label("rm overlay.allow-to");
+    scene.await_success(A, &scene.to_outside(TASK, 0));
+    scene.await_success(A, "overlay doctor");
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn a_new_host_only_chooses_its_gateway_by_a_firewall_that_it_has_read() {
+    let scene = Scene::installed(&NAMES[..=B]);
+    scene.require_docker(28);
+    // The bridge of b is too small for transit addresses, as with many `default-address-pools`.
+    scene.sh(B, "docker network create --subnet 10.20.0.0/24 --opt com.docker.network.bridge.name=docker_gwbridge docker_gwbridge");
+    scene.0.form_docker_swarm().expect("Docker Swarm");
+    scene.sh(A, &format!(
+        r#"nft 'table inet fleet {{
+            set containers {{ type ifname; elements = {{ "ovgw" }}; }}
+            chain forward {{ type filter hook forward priority -10; iifname @containers ip daddr {CLIENT} drop; }}
+        }}'
+        docker network create --driver overlay-ebpf:latest --attachable ours
+        {SERVICE} --name elsewhere --network ours --constraint node.hostname==b box:1
+        mv /usr/sbin/nft /usr/sbin/nft.real
+        printf '#!/bin/sh\n[ "$*" != "--terse list ruleset" ] || [ ! -e /etc/nft-fails ] && exec nft.real "$@"' >/usr/sbin/nft
+        chmod +x /usr/sbin/nft; touch /etc/nft-fails; systemctl restart overlay-agent"#
+    ));
+    scene.await_success(A, "overlay service ls | grep 1/1");
+    let record = "cat /var/lib/overlay/gateway";
+
+    scene.sh(A, &format!("{RUN} --name early box:1"));
+    assert_eq!(
+        [scene.gateway_of("early"), scene.sh(A, record)],
+        ["overlay", "undecided"]
+    );
+    scene.sh(A, "overlay doctor | grep 'for now'; rm /etc/nft-fails");
+
+    scene.sh(A, &format!("{RUN} --name late box:1"));
+    assert_eq!(
+        [scene.gateway_of("late"), scene.sh(A, record)],
+        ["overlay"; 2]
+    );
+    scene.sh(A, &format!("docker exec late ping -c1 -W5 {}; if docker exec late ping -c1 -W1 {CLIENT}; then exit 1; fi", scene.0.address(B)));
+    assert_eq!(scene.sh(B, record), "docker");
+    let findings = scene.0.doctor(B).expect("a report");
+    assert!(!findings.contains("do not apply"), "{findings}");
 }

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stdout, reason = "progress is for a terminal")]
 
+mod abilities;
 mod absent_agent;
 mod administrator;
 mod apps;
@@ -11,6 +12,7 @@ mod dense;
 mod dockers_needs;
 mod documents;
 mod gateway;
+mod guarding;
 mod harmless;
 mod host;
 mod manual;
@@ -24,6 +26,7 @@ mod settings;
 mod silence;
 mod tasks;
 mod troubles;
+mod update;
 mod worker;
 
 use std::{
@@ -105,9 +108,14 @@ struct Scene(Booted);
 impl Scene {
     /// Hosts with Docker, and the package at `/share/overlay.deb`.
     fn boot(names: &[&str]) -> Self {
+        Self::boot_from(DOCKER_TREE, names)
+    }
+
+    /// `tree` is the environment variable that names the hosts' files.
+    fn boot_from(tree: &str, names: &[&str]) -> Self {
         let mut files = docker::files(named("OVERLAY_IMAGE"), None);
         files.push((named("OVERLAY_PACKAGE"), "overlay.deb"));
-        let hosts = Booted::for_test(DOCKER_TREE, names, &files).expect("hosts");
+        let hosts = Booted::for_test(tree, names, &files).expect("hosts");
         let engines = hosts.start_docker(ImageStore::Classic, PROGRAM);
         engines.expect("engines");
         let scene = Self(hosts);

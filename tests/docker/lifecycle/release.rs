@@ -1,16 +1,31 @@
 //! A swarm that has followed Docker's with an earlier release. `cargo xtask test package` makes that release's package.
 
-use overlay_tests::{Binaries, debian::docker};
+use overlay_tests::{
+    Binaries,
+    debian::docker,
+    require,
+    traffic::{RequestKind, Target},
+};
 
 use crate::{
-    A, AGREED, B, C, CLIENTS, DEPLOY, INTERVAL, NAMES, SETTLED, Scene, named,
+    A, AGREED, B, C, CLIENTS, DEPLOY, INTERVAL, NAMES, SERVICE, SETTLED, Scene, named,
     secrets::{STOP_AGENT, Secrets, marks_in},
 };
 
 const RECORD: &str = "docker config inspect overlay-ebpf";
 
-/// `None` for a release that cannot follow Docker's swarm.
-fn former_swarm(names: &[&str]) -> Option<Scene> {
+/// Whether the earlier release is older than this minor version.
+fn is_before(minor: u32) -> bool {
+    Binaries::former()
+        .and_then(|it| it.precede(minor))
+        .expect("a version")
+}
+
+fn former_swarm(names: &[&str]) -> Scene {
+    require(
+        !is_before(2),
+        "an earlier release that follows Docker Swarm",
+    );
     let scene = Scene::boot(names);
     scene
         .0
@@ -21,12 +36,8 @@ fn former_swarm(names: &[&str]) -> Option<Scene> {
         .0
         .on_each(|place| scene.0.sh(place, &install).map(drop))
         .expect("the package");
-    if scene.sh(A, "overlay --version").contains(" 0.1.") {
-        println!("note: 0.1.0 cannot follow Docker's swarm");
-        return None;
-    }
     scene.0.form_docker_swarm().expect("Docker's swarm");
-    Some(scene)
+    scene
 }
 
 #[test]
@@ -34,9 +45,7 @@ fn former_swarm(names: &[&str]) -> Option<Scene> {
 fn queries_wait_for_the_agent_until_every_dockerd_has_restarted() {
     const UPGRADE: &str = "apt-get install --yes /share/overlay.deb";
     const RESTART: &str = "systemctl restart docker";
-    let Some(scene) = former_swarm(&NAMES[..=B]) else {
-        return;
-    };
+    let scene = former_swarm(&NAMES[..=B]);
     scene.deploy_names();
     scene.sh(
         A,
@@ -66,13 +75,8 @@ fn queries_wait_for_the_agent_until_every_dockerd_has_restarted() {
 #[test]
 #[ignore = "`cargo xtask test package` makes the packages"]
 fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_and_a_restore() {
-    let Some(mut scene) = former_swarm(&NAMES[..=C]) else {
-        return;
-    };
-    if Binaries::former()
-        .and_then(|it| it.precede(6))
-        .expect("a version")
-    {
+    let mut scene = former_swarm(&NAMES[..=C]);
+    if is_before(6) {
         scene.0.expect_port_conflict(8080).expect("a note");
     }
     scene.sh(A, "docker node promote b");
@@ -86,9 +90,7 @@ fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_a
     let has_copy = scene.sh(A, RECORD).contains("overlay.state");
     scene.back_up_running(A);
     scene.port(C, 8080).await_answer(AGREED).expect("an answer");
-    let is_exposed = Binaries::former()
-        .and_then(|it| it.precede(4))
-        .expect("a version");
+    let is_exposed = is_before(4);
     let exposed = is_exposed.then(|| Secrets::of(&scene));
     let (nodes, tasks) = (
         "overlay node ls --quiet",
@@ -140,4 +142,51 @@ fn await_recovery(scene: &Scene) {
         A,
         "overlay network inspect own; overlay network inspect app_back | grep any:80",
     );
+}
+
+/// Release 0.6.0 has routed the replies of `mesh` and `label` by their port, and has given `both` the agent's gateway.
+#[test]
+#[ignore = "`cargo xtask test upgrade` makes the packages"]
+fn udp_services_answer_throughout_an_upgrade_and_can_then_speak_first() {
+    require(!is_before(6), "an earlier release with Docker's gateway");
+    let scene = former_swarm(&NAMES[..=B]);
+    scene.require_docker(28);
+    let create = format!("{SERVICE} --network ours --constraint node.hostname==a");
+    scene.sh(B, "docker run --detach --network host box:1");
+    scene.sh(A, &format!(
+        "docker network create --driver overlay-ebpf:latest --attachable ours
+        {create} --name mesh --publish 8080:80/udp --publish 5060:5060/udp box:1
+        {create} --name both --publish 8081:80/udp --publish mode=host,published=8082,target=80,protocol=udp box:1"
+    ));
+    scene.await_success(A, "test $(overlay service ls | grep --count 1/1) = 2");
+    scene.sh(A, "docker run --detach --name label --network ours --label overlay.publish=8083:80/udp,5061:5060/udp box:1");
+    let ports = [(A, 8080), (B, 8080), (B, 8081), (A, 8082), (A, 8083)];
+    let targets = ports.iter().flat_map(|(place, port)| {
+        [RequestKind::Udp, RequestKind::UdpFlow].map(|kind| Target {
+            kind,
+            ..scene.port(*place, *port)
+        })
+    });
+    let load = |target: Target| {
+        target.await_answer(AGREED).expect("an answer");
+        target.load(1, INTERVAL)
+    };
+    let loads: Vec<_> = targets.map(load).collect();
+
+    for place in [A, B] {
+        scene.sh(place, "apt-get install --yes /share/overlay.deb");
+        scene.await_success(place, "overlay doctor");
+    }
+
+    for container in ["mesh", "label"] {
+        assert_eq!(scene.gateway_of(container), "docker");
+        scene.sh(A, &format!(
+            "docker exec $(docker ps --quiet --filter name={container}) python3 -Sc \"import socket; s = socket.socket(type=socket.SOCK_DGRAM); \
+             s.settimeout(5); s.bind(('', 5060)); s.sendto(b'1', ('{}', 80)); s.recv(99)\"",
+            scene.0.address(B)
+        ));
+    }
+    for load in loads {
+        load.stop().expect("requests").assert_answered();
+    }
 }

@@ -280,11 +280,7 @@ fn rules_of_iptables_legacy_hold() {
             format!("{error:#}").contains("do you need to insmod?"),
             "{error:#}"
         );
-        drop(writeln!(
-            std::io::stdout(),
-            "note: skipped, as this kernel lacks iptables-legacy: {error}"
-        ));
-        return;
+        overlay_tests::require(false, "a kernel with iptables-legacy");
     }
     compare_forms("legacy", &FORMS[1..4]);
 }

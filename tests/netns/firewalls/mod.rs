@@ -4,7 +4,7 @@ mod closed;
 mod docker_user;
 mod generated;
 
-use std::{io::Write as _, net::SocketAddr, thread, time::Duration};
+use std::{net::SocketAddr, thread, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use overlay_tests::{

@@ -97,9 +97,7 @@ fn a_helper_of_the_host_lets_a_tftp_server_answer_from_another_port() {
                   chain in { type filter hook prerouting priority 0; udp dport 69 ct helper set \"tftp\"; }; }";
     let added = nft(scene.host.namespace(), helper);
     let is_missing = |error: &_| format!("{error:#}").contains("No such file or directory");
-    if !is_supported("the helper for TFTP", added, is_missing) {
-        return;
-    }
+    require_feature("the helper for TFTP", added, is_missing);
     let [server, transfer] = [69, 0].map(|port| udp(outside, (address, port).into()));
     let client = udp(guest.namespace(), any(address, 0));
 

@@ -126,9 +126,7 @@ fn a_connection_that_was_busy_may_be_idle() {
 
 #[test]
 fn an_idle_connection_keeps_its_port() {
-    if !has_conntrack_netlink() {
-        return;
-    }
+    require_conntrack_netlink();
     let scene = Scene::with(|config| config.timeouts(&[("other", "2s")]));
     let (one, two) = (scene.guest("one"), scene.guest("two"));
     let key = "net.netfilter.nf_conntrack_tcp_timeout_syn_recv";
@@ -161,9 +159,7 @@ fn kept(scene: &Scene, port: u16) -> usize {
 
 #[test]
 fn ports_are_kept_while_the_agent_is_stopped() {
-    if !has_conntrack_netlink() {
-        return;
-    }
+    require_conntrack_netlink();
     let mut scene = Scene::new();
     let guest = scene.guest("one");
     let listeners = both(&scene.outside).map(|at| listen(&scene.outside.namespace, at));
@@ -206,9 +202,7 @@ fn a_new_policy_holds_for_open_connections_at_once() {
 
 #[test]
 fn a_stale_reset_ends_no_connection_however_long_the_silence() {
-    if !has_conntrack_netlink() {
-        return;
-    }
+    require_conntrack_netlink();
     let scene = Scene::with(|config| config.timeouts(&[("tcp_closing", "1s")]));
     let guest = scene.guest("one");
     let (outside, [server, _]) = (&scene.outside.namespace, both(&scene.outside));

@@ -9,7 +9,6 @@ mod ports;
 mod upkeep;
 
 use std::{
-    io::Write as _,
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     time::Duration,
 };
@@ -536,25 +535,23 @@ fn the_first_network_keeps_the_default_route(scene: &Scene, guest: &Guest) {
     scene.exchange_all(guest.namespace()).expect("reached");
 }
 
-/// Whether the kernel has a feature that not all have, and says so if it has not. Any other error fails the test.
-fn is_supported<T, E: std::fmt::Debug>(
+/// Ends the test if the kernel lacks a feature that not all have. Any other error fails the test.
+fn require_feature<T, E: std::fmt::Debug>(
     feature: &str,
     tried: Result<T, E>,
     is_missing: impl Fn(&E) -> bool,
-) -> bool {
-    let Err(error) = tried else { return true };
-    assert!(is_missing(&error), "could not use {feature}: {error:?}");
-    let note = format!("note: skipped, as this kernel lacks {feature}");
-    drop(writeln!(std::io::stdout(), "{note}"));
-    false
+) {
+    let is_there = !tried.as_ref().is_err_and(is_missing);
+    overlay_tests::require(is_there, &format!("a kernel with {feature}"));
+    tried.expect(feature);
 }
 
-fn has_conntrack_netlink() -> bool {
+fn require_conntrack_netlink() {
     let drops = overlay_kernel::netlink::Conntrack::open().and_then(|mut table| table.drops());
     // The answer of nfnetlink for a subsystem that it does not have.
-    is_supported("nf_conntrack_netlink", drops, |error| {
+    require_feature("nf_conntrack_netlink", drops, |error| {
         error.errno() == Some(nix::libc::EINVAL)
-    })
+    });
 }
 
 fn listen(namespace: &Namespace, address: IpAddr) -> TcpListener {

@@ -115,9 +115,7 @@ fn one_server_gets_28_000_connections() {
 
 #[test]
 fn doctor_says_when_no_source_port_is_left() {
-    if !has_conntrack_netlink() {
-        return;
-    }
+    require_conntrack_netlink();
     let scene = Scene::new();
     let (one, two) = (scene.guest("one"), scene.guest("two"));
     let [address, _] = both(&scene.outside);

@@ -4,6 +4,7 @@ mod clients;
 mod mesh;
 mod refusals;
 mod sctp;
+mod stray;
 mod xdp;
 
 use std::{fs, net::IpAddr, process::Command};

@@ -19,9 +19,10 @@ use crate::{
     process::{self, report_failure},
 };
 
-/// Environment variables: the directory with the files of hosts without Docker, and with it.
+/// Environment variables: the directory with the files of hosts without Docker, with it, and with a Docker before version 28.
 pub const TREE: &str = "OVERLAY_TREE";
 pub const DOCKER_TREE: &str = "OVERLAY_DOCKER_TREE";
+pub const OLD_DOCKER_TREE: &str = "OVERLAY_OLD_DOCKER_TREE";
 
 /// How long agents may take to agree, on an emulated machine.
 const AGREED: Duration = Duration::from_mins(2);
@@ -98,7 +99,7 @@ impl Index<usize> for Hosts {
 impl Booted {
     /// Boots hosts for a test, from the directory in the environment variable `tree`.
     pub fn for_test(tree: &str, names: &[&str], files: &[(PathBuf, &str)]) -> Result<Self> {
-        let checks_docker = tree == DOCKER_TREE;
+        let checks_docker = tree != TREE;
         let tree = env::var_os(tree).with_context(|| format!("{tree} names no directory"))?;
         let session = Session::for_test()?;
         let mut booted = Self::boot(session, Wiring::default(), tree.as_ref(), names, files)?;

@@ -21,11 +21,19 @@ use crate::{
     build::{self, Musl},
     files,
     package::{self, Programs},
-    process, workspace,
+    process, vm, workspace,
 };
 
 /// The test for a kernel that is too old.
 const TOO_OLD_TEST: &str = "a_kernel_that_is_too_old_is_refused_with_the_reason";
+
+/// Tests of what a kernel lacks, and that of netkit, which Linux 6.1 lacks: a part of the name, and the kernels that have the test.
+const ONLY_ON: [(&str, &[&str]); 4] = [
+    (TOO_OLD_TEST, &[TOO_OLD]),
+    ("what_the_kernel_lacks_is_refused", &["6.1"]),
+    ("netkit_is_refused", &["6.1"]),
+    ("netkit_interfaces_do_all", &["6.12", "6.18", vm::NEWEST]),
+];
 
 /// The test that writes the records.
 const RECORDING: &str = "the_verifier_stays_below_its_ceiling_and_keeps_all_branches";
@@ -49,7 +57,7 @@ const USUAL: [(&str, &[&str]); 2] = [
             RECORDING,
             "netkit::",
             ENCRYPTION,
-            "one_node_behind_nat",
+            BEHIND_NAT,
             "gro_of_esp_and_forced_udp",
         ],
     ),
@@ -58,8 +66,9 @@ const USUAL: [(&str, &[&str]); 2] = [
 /// The test of the test program `cluster` that sends packets through policies. Quick and full runs have it on 6.1.
 const POLICIES: &str = "agree_with_the_model";
 
-/// The quick run's other test, on [`WITH_ESP`].
+/// The quick run's other tests, on [`WITH_ESP`].
 const ENCRYPTION: &str = "sealed_repaired_and_given_new_keys";
+const BEHIND_NAT: &str = "one_node_behind_nat";
 
 /// Parts of the names of the tests for arm64.
 const ON_ARM64: [&str; 3] = [
@@ -185,12 +194,17 @@ pub(super) fn every_kernel(kernel: &str, settings: &Settings<'_>) -> Result<Vec<
     let parts: &[&str] = match usual {
         _ if kernel == TOO_OLD => &[TOO_OLD_TEST],
         _ if settings.records => &[RECORDING],
-        _ if settings.extent == Extent::Quick && kernel == WITH_ESP => &[ENCRYPTION],
+        _ if settings.extent == Extent::Quick && kernel == WITH_ESP => &[ENCRYPTION, BEHIND_NAT],
         _ if settings.extent == Extent::Quick => &[],
         Some((_, parts)) if settings.extent == Extent::Full => parts,
         _ => &[""],
     };
     let mut guests = machine.tests(&listed(&machine.program)?, parts, settings.filter)?;
+    guests.retain(|(name, _)| {
+        ONLY_ON
+            .iter()
+            .all(|(part, kernels)| !name.contains(part) || kernels.contains(&kernel))
+    });
     if kernel != TOO_OLD
         && !settings.records
         && (settings.extent == Extent::Suites || kernel == USUAL[0].0)

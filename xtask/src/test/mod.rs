@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// Packages with programs that the tests call.
-const PACKAGES: [&str; 22] = [
+const PACKAGES: [&str; 23] = [
     "bind9-dnsutils",
     "bpftool",
     "conntrack",
@@ -53,6 +53,7 @@ const PACKAGES: [&str; 22] = [
     "promtool",
     "python3-minimal",
     "socat",
+    "strace",
     "tcpdump",
     "wireguard-go",
     "wireguard-tools",
@@ -84,10 +85,9 @@ pub(crate) struct Options {
     #[arg(long)]
     record: bool,
 
-    /// For `engines` and `stacks`: the release of Debian whose Docker is tested: sid (or 28), trixie (26) or bookworm (20). The
-    /// default is sid, but trixie in the quick run, whose result must not change from day to day
-    #[arg(long, value_name = "RELEASE", value_parser = debian::release)]
-    docker: Option<&'static str>,
+    /// For `engines` and `stacks`: the release of Debian whose Docker is tested: sid (or 28), trixie (26) or bookworm (20)
+    #[arg(long, value_name = "RELEASE", value_parser = debian::release, default_value = debian::DEFAULT_RELEASE)]
+    docker: &'static str,
 
     /// Test the Docker in this folder: its programs, such as dockerd, containerd and runc, replace Debian's
     #[arg(long, value_name = "FOLDER", value_parser = debian::docker_programs)]
@@ -106,15 +106,6 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    fn docker(&self) -> &'static str {
-        let is_quick = self.extent() == Extent::Quick;
-        self.docker.unwrap_or(if is_quick {
-            "trixie"
-        } else {
-            debian::DEFAULT_RELEASE
-        })
-    }
-
     fn extent(&self) -> Extent {
         if self.which.is_some() {
             Extent::Suites
@@ -222,7 +213,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     let mut command = nextest::command(
         &program,
         &targets,
-        &filterset(&suites, options),
+        &filterset(&suites, options, &needs.left_out),
         is_privileged,
     );
     command
@@ -239,6 +230,13 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     let report = report?;
     if options.record && report.failed() == 0 {
         Records::update()?;
+    }
+    if !needs.left_out.is_empty() {
+        println!(
+            "left out, because they are not about the release {}: {}",
+            options.from,
+            needs.left_out.join(" ")
+        );
     }
     conclude(options, &report, &not_run)
 }
@@ -269,7 +267,7 @@ fn conclude(options: &Options, report: &report::Report, not_run: &[String]) -> R
     }
     if extent == Extent::Quick {
         println!(
-            "left out: services, and most tests of netns, engines and vm, such as failures, fuzzing and netkit (add --full)"
+            "left out: services, and most tests of netns, engines and vm, such as netkit, SCTP, fuzzing, relocation, the managed plugin and changes of Docker's managers (add --full)"
         );
     }
     if extent != Extent::Suites {
@@ -277,10 +275,11 @@ fn conclude(options: &Options, report: &report::Report, not_run: &[String]) -> R
             "left out: the rest of vm, and the suites upgrade, package, firewalls, apps, arm64, cards and stacks (name one)"
         );
     }
-    for part in not_run {
+    for part in not_run.iter().chain(report.not_run()) {
         println!("could not run {part}");
     }
-    let is_incomplete = !not_run.is_empty() && options.which != Some(Which::Unit);
+    let is_incomplete =
+        !not_run.is_empty() && options.which != Some(Which::Unit) || !report.not_run().is_empty();
     Ok(match report.failed() {
         0 if is_incomplete => INCOMPLETE.into(),
         0 => ExitCode::SUCCESS,
@@ -289,12 +288,13 @@ fn conclude(options: &Options, report: &report::Report, not_run: &[String]) -> R
 }
 
 /// The tests of a run, in nextest's language. The list of the guests is filtered already.
-fn filterset(suites: &[Suite], options: &Options) -> String {
+fn filterset(suites: &[Suite], options: &Options, left_out: &[&str]) -> String {
     let tests: Vec<String> = suites
         .iter()
         .map(|suite| format!("({})", suite.tests()))
         .collect();
     let mut parts = vec![format!("({})", tests.join(" | "))];
+    parts.extend(left_out.iter().map(|part| format!("not test({part})")));
     match &options.filter {
         // `\u{…}` keeps every character a part of the name.
         Some(filter) => parts.push(format!("test(~{})", filter.escape_unicode())),
@@ -367,19 +367,19 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
         },
         Some(Which::Cards) => vec![Suite::Cards(options.kernel.unwrap_or("6.12"))],
         Some(Which::Engines) => vec![match options.kernel {
-            Some(kernel) => Suite::DockerSwarm(options.docker(), kernel, Stacks::Usual),
-            None => Suite::Engines(options.docker()),
+            Some(kernel) => Suite::DockerSwarm(options.docker, kernel, Stacks::Usual),
+            None => Suite::Engines(options.docker),
         }],
         Some(Which::Stacks) => vec![match options.kernel {
-            Some(kernel) => Suite::DockerSwarm(options.docker(), kernel, Stacks::Many),
-            None => Suite::Stacks(options.docker()),
+            Some(kernel) => Suite::DockerSwarm(options.docker, kernel, Stacks::Many),
+            None => Suite::Stacks(options.docker),
         }],
         Some(Which::Vm) => match options.kernel {
             Some(kernel) => vms(&[kernel]),
             None => vms(&suite::KERNELS),
         },
         None => {
-            let engines = Suite::Engines(options.docker());
+            let engines = Suite::Engines(options.docker);
             let mut suites = vec![Suite::Unit, Suite::Program, engines, Suite::Netns];
             suites.extend((options.extent() == Extent::Full).then_some(Suite::Services));
             suites.extend(vms(&suite::DEFAULT_KERNELS));

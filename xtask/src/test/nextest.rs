@@ -90,7 +90,7 @@ pub(super) fn run(mut nextest: Command) -> Result<Report> {
     let report = Report::parse(&files::read(&junit())?)
         .with_context(|| format!("could not parse {}", junit().display()))?;
     ensure!(
-        status.success() || report.failed() > 0,
+        status.success() || report.failed() > 0 || !report.not_run().is_empty(),
         "cargo-nextest failed ({status})"
     );
     Ok(report)

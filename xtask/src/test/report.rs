@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use overlay_tests::prerequisite::MISSING;
 use roxmltree::{Document, Node};
 
 /// Begins the lines in a test's output that are shown although it has passed.
@@ -22,6 +23,8 @@ pub(super) struct Report {
     notes: BTreeSet<String>,
     /// The full name of each test that has failed, how, and the beginning of its message.
     failures: Vec<String>,
+    /// The full name of each test that lacks its prerequisite, and what that is.
+    not_run: Vec<String>,
 }
 
 impl Report {
@@ -48,6 +51,16 @@ impl Report {
         self.names.push(attribute("name")?.to_owned());
         *count += 1;
         *seconds += attribute("time")?.parse::<f64>()?;
+        let output = test
+            .children()
+            .filter_map(|it| it.text())
+            .flat_map(str::lines);
+        let mut missing = output.filter_map(|line| line.trim_start().strip_prefix(MISSING));
+        if let Some(what) = missing.next().filter(|_| test.children().any(is_failure)) {
+            self.not_run
+                .push(format!("{binary} {}: it needs {what}", attribute("name")?));
+            return Ok(());
+        }
         for part in test.children() {
             match part.tag_name().name() {
                 _ if is_failure(part) => {
@@ -76,6 +89,10 @@ impl Report {
     pub(super) fn failed(&self) -> usize {
         self.failures.len()
     }
+
+    pub(super) fn not_run(&self) -> &[String] {
+        &self.not_run
+    }
 }
 
 fn is_failure(part: Node<'_, '_>) -> bool {
@@ -94,11 +111,11 @@ impl fmt::Display for Report {
             writeln!(f, "failed: {failure}")?;
         }
         let total: usize = self.programs.values().map(|(count, _)| count).sum();
+        let (failed, not_run) = (self.failed(), self.not_run.len());
+        let passed = total - failed - not_run;
         write!(
             f,
-            "{} passed, {} failed",
-            total - self.failed(),
-            self.failed()
+            "{passed} passed, {failed} failed, {not_run} could not run"
         )
     }
 }
@@ -121,6 +138,8 @@ other</system-out></testcase>
 3
 4
 5</failure></testcase>
+                <testcase name="e" classname="overlay-tests::netns" time="0"><failure type="test failure">thread 'e' panicked
+missing prerequisite: Docker 29 or later</failure></testcase>
             </testsuite>
         </testsuites>"#;
 
@@ -128,11 +147,15 @@ other</system-out></testcase>
 
         assert_eq!(
             report.to_string(),
-            "netns             1 tests    240 s\n\
+            "netns             2 tests    240 s\n\
              unit              2 tests      1 s\n\
              note: once\n\
              failed: overlay-tests::netns c::d (test failure)\n    1\n    2\n    3\n    4\n\
-             2 passed, 1 failed"
+             2 passed, 1 failed, 1 could not run"
+        );
+        assert_eq!(
+            report.not_run(),
+            ["overlay-tests::netns e: it needs Docker 29 or later"]
         );
     }
 }

@@ -5,7 +5,7 @@ use std::{env, fmt, path::PathBuf};
 use anyhow::Result;
 use overlay_tests::{
     Binaries, binaries,
-    debian::{DOCKER_TREE, TREE},
+    debian::{DOCKER_TREE, OLD_DOCKER_TREE, TREE},
 };
 
 use super::{
@@ -104,6 +104,8 @@ pub(super) struct Needs {
     /// Environment variables that name files.
     pub(super) files: Vec<(&'static str, PathBuf)>,
     pub(super) guests: Vec<Guest>,
+    /// Parts of the names of tests that are about other releases than the one that an upgrade begins with.
+    pub(super) left_out: Vec<&'static str>,
 }
 
 impl Suite {
@@ -123,7 +125,7 @@ impl Suite {
             Self::Services => &["--test=services"],
             Self::Firewalls => &["--test=firewalls"],
             Self::Apps => &["--test=lifecycle"],
-            Self::Upgrade => &["--test=upgrade", "--test=guests"],
+            Self::Upgrade => &["--test=upgrade", "--test=lifecycle", "--test=guests"],
             Self::Package => &["--test=package", "--test=lifecycle"],
             Self::Engines(_) => &[
                 "--test=containers",
@@ -150,10 +152,10 @@ impl Suite {
             Self::Services => "binary(=services)".to_owned(),
             Self::Firewalls => "binary(=firewalls)".to_owned(),
             Self::Apps => "binary(=lifecycle) & test(apps::)".to_owned(),
-            Self::Upgrade => format!("binary(=upgrade) - test({ENCRYPTED})"),
+            Self::Upgrade => format!("binary(=upgrade) - test({ENCRYPTED}) + test({})", upgrade::WITH_DOCKER),
             // Those have no use for an earlier release.
             Self::Package => {
-                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(tasks::) - test(troubles::) - test(worker::) - test(harmless::) - test(rules::) - test(apps::) - test(absent_agent::) - test(dockers_needs::) - test(mesh::) - test(gateway::) - test(dense::)".to_owned()
+                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(tasks::) - test(troubles::) - test(worker::) - test(harmless::) - test(rules::) - test(apps::) - test(absent_agent::) - test(dockers_needs::) - test(mesh::) - test(gateway::) - test(dense::) - test(abilities::) - test(update::) - test(guarding::)".to_owned()
             }
             Self::Engines(_) => "binary(=containers) + (binary(=stacks) & test(usual::)) \
                 + (binary(=lifecycle) - test(documents::) - test(release::) - test(apps::) - test(mesh::)) + (binary(=package) & test(contents::))"
@@ -170,6 +172,9 @@ impl Suite {
         {
             packages::ensure(&["binutils", "rpm"], install)?;
             engines(release, install)?;
+        }
+        if let Self::Engines(_) = self {
+            RootfsBuilder(install).hosts_with_docker(debian::OLD_RELEASE)?;
         }
         if let Self::Vm(kernel) | Self::Cards(kernel) | Self::DockerSwarm(_, kernel, _) = self {
             vm::fetch(kernel)?;
@@ -200,9 +205,19 @@ impl Suite {
             }
             Self::Unit | Self::Program | Self::Netns | Self::Services => {}
             Self::Upgrade => {
-                needs
-                    .files
-                    .push((binaries::FORMER, upgrade::programs(from)?));
+                let former = upgrade::programs(from)?;
+                needs.left_out = upgrade::left_out(&Binaries::within(&former)?)?;
+                needs.files.push((binaries::FORMER, former));
+                if !needs.left_out.contains(&upgrade::WITH_DOCKER) {
+                    packages::ensure(&["binutils", "rpm"], tooling.install())?;
+                    needs
+                        .files
+                        .extend(docker_swarm(debian::DEFAULT_RELEASE, tooling)?);
+                    needs.files.push((
+                        "OVERLAY_FORMER_PACKAGE",
+                        upgrade::packages(from, tooling)?.deb,
+                    ));
+                }
                 needs.guests.extend(guests::upgrade(filter)?);
             }
             Self::Firewalls => {
@@ -226,10 +241,16 @@ impl Suite {
                     ("OVERLAY_PACKAGE", packages.deb),
                 ]);
             }
-            Self::Package => needs.files.extend(packaged(from, tooling)?),
+            Self::Package => {
+                needs.files.extend(packaged(from, tooling)?);
+                needs.left_out = upgrade::left_out(&Binaries::within(&upgrade::programs(from)?)?)?;
+            }
             Self::Arm64(kernel) => needs.guests.extend(guests::arm64(kernel, settings)?),
             Self::Engines(release) => {
                 needs.files.extend(docker_swarm(release, tooling)?);
+                let old =
+                    RootfsBuilder(tooling.install()).hosts_with_docker(debian::OLD_RELEASE)?;
+                needs.files.push((OLD_DOCKER_TREE, old));
                 needs.files.push((
                     "OVERLAY_PLUGIN",
                     docker_plugin::make(&Binaries::find()?, tooling)?,

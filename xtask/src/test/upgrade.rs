@@ -22,10 +22,32 @@ pub(super) const LATEST: &str = "a55b46cd";
 /// 0.1.0 with a Debian package.
 const FIRST_PACKAGED: &str = "880d4438";
 
+/// The test of an upgrade that needs Docker.
+pub(super) const WITH_DOCKER: &str = "release::udp_services";
+
+/// Tests that are only about the releases before a minor version, by parts of their names.
+const ONLY_BEFORE: [(&str, u32); 2] = [("output_rules::", 4), ("opened_chains::", 5)];
+
+/// The same for the releases from a minor version on.
+const ONLY_SINCE: [(&str, u32); 2] = [("release::", 2), (WITH_DOCKER, 6)];
+
 const RELEASES: &str = "releases";
 
 /// The linker for eBPF programs, below `target`. All releases share it, because it takes long to build.
 const LINKER: &str = "tools/bin/bpf-linker";
+
+/// The tests that are not about the release of these programs.
+pub(super) fn left_out(former: &Binaries) -> Result<Vec<&'static str>> {
+    let mut tests = Vec::new();
+    for (table, is_before) in [(ONLY_BEFORE, true), (ONLY_SINCE, false)] {
+        for (test, minor) in table {
+            if former.precede(minor)? != is_before {
+                tests.push(test);
+            }
+        }
+    }
+    Ok(tests)
+}
 
 /// The directory with the programs of `commit`. They are built once; programs that the environment names are used
 /// directly.
