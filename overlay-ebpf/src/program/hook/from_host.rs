@@ -18,7 +18,7 @@ use overlay_ebpf::{
         copy::copy,
         header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet},
         side::Side,
-        transport::Transport,
+        transport::{FragmentKind, Transport},
     },
 };
 
@@ -116,7 +116,7 @@ pub(crate) fn decide<const IS_DNS: bool>(
         return Err(Reason::TooBigInside);
     }
 
-    // `None` for a packet that is too big. In a slot, the verifier checks the rest once for all three.
+    // `None` for a packet that takes the way of those that are too big. In a slot, the verifier checks the rest once for all three.
     let walk = if is_from_client {
         Walk::Published
     } else {
@@ -129,6 +129,11 @@ pub(crate) fn decide<const IS_DNS: bool>(
     }
 
     let transport = transit::find_transport(frame, packet.is_v4, &mut slots.transport)?;
+    // The last fragment is the smallest. It must not overtake the first, by which a policy decides.
+    if !IS_DNS && transport.fragment == FragmentKind::Later {
+        *walk = None;
+    }
+    barrier();
 
     // Point of no return.
     let (from, to) = (&packet.destination, &container.address);

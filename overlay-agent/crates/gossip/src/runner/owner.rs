@@ -395,7 +395,7 @@ impl Running {
         let update = update.or_else(|| {
             let Owner { core, members, .. } = &self.owner;
             self.is_newly_informed().then(|| Update::Informed {
-                complete: core.complete_networks(&Vec::from_iter(members.keys().copied())),
+                complete: core.complete_networks(&members.keys().copied().collect::<Vec<_>>()),
             })
         });
         self.has_informed |= matches!(update, Some(Update::Informed { .. }));
