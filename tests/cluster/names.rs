@@ -249,7 +249,7 @@ fn no_answer_waits_for_the_disk() {
             "service",
             "create",
             "--network=blue",
-            &format!("web{round}"),
+            &format!("--name=web{round}"),
         ]);
         let mut creating = None;
         let mut strace = hang_in_fsync(&swarm[place], || {

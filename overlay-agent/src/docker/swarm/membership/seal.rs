@@ -170,7 +170,8 @@ mod tests {
 
     #[test]
     fn the_records_since_04bf3d4a_open_with_dockers_token_and_no_other() {
-        for commit in ["04bf3d4a", "32a1cb62", "a55b46cd"] {
+        // Since 0.6.0, the copy leaves out the services that Docker has.
+        for (commit, services) in [("04bf3d4a", 3), ("32a1cb62", 3), ("a55b46cd", 1)] {
             let directory = format!("{}/tests/format-1-{commit}", env!("CARGO_MANIFEST_DIR"));
             let [stored, token] = &["record.json", "docker-token"]
                 .map(|name| std::fs::read_to_string(format!("{directory}/{name}")).unwrap());
@@ -183,7 +184,7 @@ mod tests {
             assert!(labels[TOKEN].starts_with("SWMTKN-"));
             let record = Record::read(&labels);
             let copy = Backup::from_text(record.copy.as_ref().unwrap()).unwrap();
-            assert_eq!((copy.about.index, copy.counts()), (record.index, [2, 3, 3]));
+            assert_eq!((copy.about.index, copy.counts()), (record.index, [2, 3, services]));
             assert!(record.followed.is_some());
         }
     }
