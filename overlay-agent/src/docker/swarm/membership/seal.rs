@@ -184,7 +184,10 @@ mod tests {
             assert!(labels[TOKEN].starts_with("SWMTKN-"));
             let record = Record::read(&labels);
             let copy = Backup::from_text(record.copy.as_ref().unwrap()).unwrap();
-            assert_eq!((copy.about.index, copy.counts()), (record.index, [2, 3, services]));
+            assert_eq!(
+                (copy.about.index, copy.counts()),
+                (record.index, [2, 3, services])
+            );
             assert!(record.followed.is_some());
         }
     }

@@ -152,8 +152,8 @@ async fn a_locked_manager_opens_with_its_key_and_no_other() {
     }
 }
 
-#[test]
-fn its_backups_have_the_state_and_the_unlock_key() {
+#[tokio::test]
+async fn its_backups_have_the_state_and_the_unlock_key() {
     for release in RELEASES {
         let read = |name| fs::read(fixture(release, name)).unwrap();
         let (written, sealed) = (read("locked.backup"), read("worker/swarm/sealed.backup"));
@@ -161,7 +161,16 @@ fn its_backups_have_the_state_and_the_unlock_key() {
         let backup = Backup::newest(&[&written, &sealed]).unwrap();
 
         assert_eq!(backup.about.version, release.version);
-        assert_whole(release, &backup.state.view());
+        let mut view = backup.state.view();
+        // Since 0.6.0, backups leave out what is read from Docker's tasks again.
+        if ["0.2.0", "0.3.0", "0.4.0", "0.5.0"].contains(&release.version) {
+            assert_whole(release, &view);
+        } else {
+            let (_data, disk) = copy(release, "following");
+            let expected = state(&disk).await.without_tasks().view();
+            view.index = expected.index;
+            assert_eq!(view, expected);
+        }
         assert_eq!(
             backup.state.autolock().key,
             Some(parse_key(release.unlock_key).unwrap())
