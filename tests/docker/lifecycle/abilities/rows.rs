@@ -7,7 +7,7 @@ use crate::{A, B};
 pub(super) enum Party {
     /// A task on host a with two networks and every kind of published port. Only it gets a network policy.
     Main,
-    /// Tasks on its second network, on hosts a and b. They have no source check.
+    /// Tasks on its second network, on hosts a and b. They have no source check. The first has ports in the routing mesh alone.
     Near,
     Far,
     /// Tasks on an internal network, on hosts a and b.
@@ -228,7 +228,7 @@ fn groups() -> Vec<Row> {
 /// docs/gateway.md, and "Source ports" in docs/networks.md.
 fn egress() -> Vec<Row> {
     let mut rows = Vec::new();
-    for client in [Main, Bridged, Plain] {
+    for client in [Main, Near, Bridged, Plain] {
         for server in [Outside, Host] {
             // With every driver, an unbound UDP server of the host would answer from the gateway's address.
             let row = |protocol| row(protocol, client, To::Address, server).with_server(Bound);
@@ -255,7 +255,7 @@ fn published() -> Vec<Row> {
         for (port, server) in [(Port::Host, Plain), (Port::Label, Labelled)] {
             rows.push(row(protocol, Outside, To::Published(port, A), server));
         }
-        for server in [Inner, Bridged, Behind] {
+        for server in [Near, Inner, Bridged, Behind] {
             rows.extend(
                 [A, B].map(|at| row(protocol, Outside, To::Published(Port::Mesh, at), server)),
             );

@@ -141,7 +141,7 @@ impl<'s> Stage<'s> {
                 + &both(Party::Main)
                 + &both(Party::Behind)
                 + &label(Party::Main),
-            unchecked.clone(),
+            unchecked.clone() + &flags(Party::Near, Port::Mesh),
             unchecked,
             format!("--network {name}-internal") + &both(Party::Inner),
             format!("--network {name}-internal"),
