@@ -11,7 +11,11 @@ use overlay_files::FileError;
 use overlay_kernel::netlink::Socket;
 use overlay_model::TransitPools;
 
-use super::firewall::{net, others};
+use super::{
+    RULES_TABLE,
+    firewall::{legacy_listings, net},
+    nft,
+};
 
 /// The answer, in a file of the data directory.
 pub(crate) struct Record(PathBuf);
@@ -52,18 +56,31 @@ pub(super) fn is_named_in(rule: &str) -> bool {
     named.any(|it| it == alias || it != front && is_in_pool(it))
 }
 
-/// All such rules of others, as far as they can be listed. It lists the whole firewall.
+/// All such rules of others. It lists the whole firewall.
 pub(crate) fn rules() -> Vec<String> {
-    let firewall = others::chains().into_iter().flatten().flatten();
-    let firewall = firewall.filter(|it| is_named_in(&it.expanded));
+    let ruleset = format!("\n{}", nft::text(&["ruleset"]).unwrap_or_default());
+    let tables = ruleset
+        .split("\ntable ")
+        .filter(|it| it.split(' ').nth(1) != Some(RULES_TABLE));
     let routing = Socket::open()
         .and_then(|mut socket| socket.source_rules())
         .unwrap_or_default();
-    let routing = routing
-        .iter()
-        .map(|(_, source)| format!("ip rule from {source}"));
-    let routing = routing.filter(|it| is_named_in(it));
-    firewall.map(|it| it.text).chain(routing).collect()
+    let texts: Vec<String> = (["raw", "mangle", "nat", "filter"]
+        .into_iter()
+        .flat_map(legacy_listings))
+    .chain(
+        routing
+            .iter()
+            .map(|(_, source)| format!("ip rule from {source}")),
+    )
+    .collect();
+    let lines = tables
+        .chain(texts.iter().map(String::as_str))
+        .flat_map(str::lines);
+    lines
+        .filter(|line| is_named_in(line))
+        .map(|line| line.trim().to_owned())
+        .collect()
 }
 
 #[cfg(test)]
