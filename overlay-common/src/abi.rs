@@ -213,8 +213,8 @@ pub mod map {
     pub const TRIAL: &str = "TRIAL";
     /// Prefix of `BlockKey` → `Subnet`: the subnets with direct routing.
     pub const DIRECT_SUBNET: &str = "DIRECT_SUBNET";
-    /// `PathKey` → `Path`: how their packets reach each peer.
-    pub const DIRECT_PATH: &str = "DIRECT_PATH";
+    /// `PathKey` → `Path`: how their packets reach each peer. The pin keeps its released name.
+    pub const DIRECT_ROUTE: &str = "DIRECT_PATH";
 
     /// Every map of the object that is pinned.
     pub const ALL: [&str; 58] = [
@@ -274,7 +274,7 @@ pub mod map {
         TRIAL,
         BRIDGE_PORT,
         DIRECT_SUBNET,
-        DIRECT_PATH,
+        DIRECT_ROUTE,
         REPLY_PATH,
     ];
 }

@@ -11,7 +11,7 @@ use crate::{
 /// A path expires at most this many seconds after a probe has returned, and at least one less.
 pub const LEASE: u32 = 3;
 
-/// Entries of `DIRECT_PATH`.
+/// Entries of `DIRECT_ROUTE`.
 pub const MAX_PATHS: u32 = 4096;
 
 /// [`Probe::ports`] on the way to the peer, and back. Both have the same checksum.

@@ -1,23 +1,13 @@
-//! Answers Docker's calls with the agent's own endpoints and addresses.
+//! Answers Docker's calls with the agent's own endpoints and addresses. docs/internals/docker-run.md has the order of the calls
+//! that this relies on.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    path::{Path, PathBuf},
-    pin::pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{net::IpAddr, path::PathBuf, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use ipnet::IpNet;
 use overlay_api::{ApiError, refusals, types::AttachRequest};
 use overlay_docker::{
     NETWORK_OPTION,
-    engine::EngineNetwork,
     message::{
         Address, AllocateNetwork, CreateEndpoint, CreateNetwork, Created, DeleteNetwork,
         EndpointCall, Interface, InterfaceName, Join, Joined, Pool, ProgramExternalConnectivity,
@@ -29,28 +19,32 @@ use overlay_model::{
     ClusterNetwork, Joining, MacAddress, Occasion, OverlayAddress, PortRequest, SHORT_ID, Vni,
     policy::EndpointPolicy,
 };
-use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, mpsc},
+    sync::mpsc,
     task::{coop::unconstrained, spawn_blocking},
-    time::{Instant, timeout},
+    time::timeout,
 };
 use tracing::{debug, info, warn};
 
 use super::{
-    addresses::{Offers, Restarts},
+    addresses::Reservations,
+    connection::Connection,
     containers::{
         detours,
         moves::{self, Move},
-        networks::Networks,
+        namespaces::Namespaces,
+        networks::Inspected,
         policies::{self, Labelled},
         starting::Starting,
     },
     host, host_binding,
-    networks::adoption::{difference, is_of_one_host},
+    networks::{
+        Announcements,
+        adoption::{difference, is_of_one_host},
+    },
     refused::CANNOT_START,
-    swarm::{self, membership::Invited},
-    waiting::Deadlines,
+    swarm::{self, Standing, membership::Invited},
+    waiting::Patience,
 };
 use crate::{
     agent::{
@@ -58,22 +52,15 @@ use crate::{
         docker::records::{EndpointRecord, NetworkRecord, Records},
     },
     host_network::temporary_interface,
-    member::{AttachPermit, Plane},
+    member::Plane,
     owner::{Amendment, close_unguarded},
 };
-
-/// How long calls wait for the data plane on a manager of Docker's swarm. `docker swarm init --force-new-cluster` has 15 s
-/// to end the tasks and then the manager, which alone may take 8 s.
-pub(super) const MANAGER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long a call that removes something waits for the data plane. The next comparison removes what is left.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long the agent may take for the policy of a starting container. After 30 s, Docker starts the container without it.
 const GUARD_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// How long it may take until Docker lists a network that it has announced.
-const LISTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Whose networks the driver serves.
 #[derive(Debug)]
@@ -84,7 +71,8 @@ pub(super) enum Scope {
     Swarm(mpsc::UnboundedSender<Invited>),
 }
 
-/// The network and address driver.
+/// The network and address driver. Docker makes its calls concurrently, so each part guards its own state, and holds no lock
+/// across a wait.
 #[derive(Debug)]
 pub(super) struct DockerDriver {
     pub(super) agent: Arc<Agent>,
@@ -92,53 +80,19 @@ pub(super) struct DockerDriver {
     pub(super) scope: Scope,
     /// Endpoints into whose container Docker moves the interface.
     pub(super) moves: mpsc::UnboundedSender<Move>,
-    /// Docker has announced a network whose name is not known yet.
-    pub(super) new_network: Notify,
-    /// Whether Docker's events arrive.
-    pub(super) is_connected: AtomicBool,
-    /// When dockerd was last unreachable; at first, when the agent started.
-    pub(super) engine_down_at: Mutex<Instant>,
-    /// Whether this worker has got an invitation since it joined Docker's swarm.
-    pub(super) is_invited: AtomicBool,
-    /// Whether this host was a manager of Docker's swarm at the last comparison.
-    pub(super) is_manager: AtomicBool,
-    /// Why this worker of Docker Swarm could not accept its last invitation.
-    pub(super) join_failure: Mutex<Option<ApiError>>,
-    /// Since when tasks have been waiting for this node to join.
-    pub(super) awaited_since: Mutex<Option<Instant>>,
-    pub(super) plane_deadline: Deadlines,
-    /// The same for [`MANAGER_TIMEOUT`].
-    pub(super) manager_deadline: Deadlines,
-    /// By Docker's identifier of the network.
-    pub(super) network_deadlines: Deadlines,
-    /// Keep the networks of reserved addresses here until their endpoints come.
-    pub(super) permits: Mutex<BTreeMap<(String, IpAddr), AttachPermit>>,
-    /// Addresses that wait for containers that restart.
-    pub(super) restarts: Mutex<Restarts>,
-    pub(super) offers: Mutex<Offers>,
+    pub(super) connection: Connection,
+    pub(super) standing: Standing,
+    pub(super) patience: Patience,
+    pub(super) reservations: Reservations,
+    pub(super) announcements: Announcements,
+    pub(super) inspected: Inspected,
     pub(super) labelled: Labelled,
-    /// The namespaces of containers whose ports come from a label. Docker cannot revoke these ports.
-    pub(super) ports_by_label: Mutex<BTreeSet<PathBuf>>,
-    /// The namespaces of the containers that are known to run, by identifier.
-    pub(super) running: Mutex<BTreeMap<String, PathBuf>>,
-    /// The endpoints whose containers ran when the connection to Docker ended, until Docker lists its containers again.
-    pub(super) ran_before: Mutex<BTreeSet<String>>,
-    /// The namespaces and networks of starting tasks that are on Docker's ingress network, by endpoint.
-    pub(super) closing: Mutex<BTreeMap<String, (PathBuf, Networks)>>,
-    /// Networks of containers for which this driver has no record, by Docker's identifier.
-    pub(super) inspected_networks: Mutex<BTreeMap<String, EngineNetwork>>,
-    /// From when on Docker lists every network that it has announced.
-    pub(super) all_listed_at: Mutex<Instant>,
+    pub(super) namespaces: Namespaces,
 }
 
 impl DockerDriver {
-    /// From when on Docker lists every network that has a record.
-    pub(super) fn all_listed_at(&self) -> Instant {
-        *self.all_listed_at.lock()
-    }
-
     pub(super) fn networks_changed(&self) {
-        self.new_network.notify_one();
+        self.announcements.notify();
         // The first one forms the swarm.
         self.records.compare_swarm.notify_one();
     }
@@ -171,15 +125,8 @@ impl DockerDriver {
             return false;
         }
         let mut started = pin!(started);
-        let waited = {
-            let mut waiting = pin!(self.plane_deadline.wait("", &mut started));
-            match self.manager_deadline.wait("", &mut waiting).await {
-                Some(waited) => waited,
-                None if self.is_manager.load(Ordering::Relaxed) => None,
-                None => waiting.await,
-            }
-        };
-        if waited.is_some() {
+        let is_manager = || self.standing.is_manager();
+        if self.patience.for_plane(&mut started, is_manager).await {
             return true;
         }
         if let Some(lifecycle) = &self.agent.lifecycle {
@@ -232,7 +179,7 @@ impl DockerDriver {
                 }
             }
         };
-        let known = self.network_deadlines.wait(id, known).await;
+        let known = self.patience.for_network(id, known).await;
         known.unwrap_or_else(|| {
             Err(
                 ApiError::unavailable("this network has not been set up in the cluster yet")
@@ -242,18 +189,21 @@ impl DockerDriver {
     }
 
     pub(super) fn save_network(&self, call: &CreateNetwork) -> Result<(), ApiError> {
+        let subnets: Vec<IpNet> = call.ranges().filter_map(|range| range.pool).collect();
+        let save = |ranges| self.save_record(call, subnets.clone(), ranges);
+        self.reservations.hand_over(&subnets, save)
+    }
+
+    fn save_record(
+        &self,
+        call: &CreateNetwork,
+        subnets: Vec<IpNet>,
+        ranges: Vec<IpNet>,
+    ) -> Result<(), ApiError> {
         let mut options = call.options();
         let network = options.remove(NETWORK_OPTION);
         let gateways = call.ranges().filter_map(|range| range.gateway);
         let reserved = call.ranges().flat_map(|range| &range.aux_addresses);
-        let subnets: Vec<IpNet> = call.ranges().filter_map(|range| range.pool).collect();
-        for subnet in &subnets {
-            self.restarts.lock().forget(*subnet);
-        }
-        let mut offers = self.offers.lock();
-        let ranges = subnets.iter().filter_map(|subnet| offers.range(*subnet));
-        let ranges = ranges.collect();
-        offers.end(&subnets);
         let mut record = NetworkRecord {
             subnets,
             ranges,
@@ -278,7 +228,7 @@ impl DockerDriver {
         if let Some(known) = networks.find(|known| known.docker_network() == Some(&call.id)) {
             record.network.get_or_insert(known.network.name);
         }
-        *self.all_listed_at.lock() = Instant::now() + LISTED_WITHIN;
+        self.announcements.expect_network();
         let kept = self.records.networks.put(&call.id, record);
         kept.map_err(|error| ApiError::internal(&error))
     }
@@ -290,7 +240,7 @@ impl DockerDriver {
             ipv6,
             mac_address,
         } = call.interface;
-        if self.awaited_since.lock().is_some() {
+        if self.standing.awaited_for().is_some() {
             swarm::joining::wait(self, &call.network, swarm::joining::WHILE_STARTING)
                 .await
                 .or_refuse(self)?;
@@ -305,11 +255,9 @@ impl DockerDriver {
             .map(|address| address.addr())
             .collect();
         let derived = addresses.first().copied().map(MacAddress::derived);
-        let is_fixed = |address: &IpAddr| self.restarts.lock().is_fixed(*address);
-        let fixed = addresses.iter().copied().filter(is_fixed).collect();
         let record = EndpointRecord {
             network,
-            fixed,
+            fixed: self.reservations.fixed(&addresses),
             addresses,
             mac: mac_address,
             interface_name,
@@ -347,7 +295,7 @@ impl DockerDriver {
             Some(policy) => policy,
             None => policies::pending(self, &namespace).await,
         };
-        let occasion = if self.is_running(&namespace) {
+        let occasion = if self.namespaces.is_running(&namespace) {
             Occasion::Connect
         } else {
             Occasion::Start
@@ -359,8 +307,8 @@ impl DockerDriver {
         let has_docker_gateway = endpoint.is_some_and(|it| it.has_docker_gateway());
         if let Some(starting) = starting {
             if let Some(networks) = starting.closable() {
-                let closing = (namespace, networks);
-                self.closing.lock().insert(call.id.clone(), closing);
+                self.namespaces
+                    .begin_closing(call.id.clone(), namespace, networks);
             }
             if let Err(error) = starting.apply(self, &call.network, &call.id).await {
                 debug!(%error, "the container gets its names and rules when it runs");
@@ -431,7 +379,7 @@ impl DockerDriver {
             Scope::Swarm(_) => swarm::attach(&self.agent, request).await?,
         }
         for address in &record.addresses {
-            self.forget_permit(&record.network, *address);
+            self.reservations.forget_permit(&record.network, *address);
         }
         Ok(())
     }
@@ -468,12 +416,12 @@ impl DockerDriver {
         {
             warn!(%error, "could not attach the eBPF programs to a container's interface on Docker's gateway; will retry when the container runs");
         }
-        let Some((namespace, networks)) = self.closing.lock().get(id).cloned() else {
+        let Some((namespace, networks)) = self.namespaces.closing(id) else {
             return true;
         };
         match detours::close_early(self, &namespace, &networks).await {
             Ok(false) => {}
-            Ok(true) => drop(self.closing.lock().remove(id)),
+            Ok(true) => self.namespaces.end_closing(id),
             Err(error) => {
                 debug!(%error, "the container's other interfaces are closed when it runs");
             }
@@ -491,15 +439,10 @@ impl DockerDriver {
             .cloned();
         let namespace = endpoint.as_ref().map(|it| &it.netns);
         let amendment = Amendment::LoseGateway {
-            has_docker_ports: namespace.is_some_and(|it| !self.ports_by_label.lock().contains(it)),
-            is_running: namespace.is_some_and(|it| self.is_running(it)),
+            has_docker_ports: namespace.is_some_and(|it| !self.namespaces.has_labelled_ports(it)),
+            is_running: namespace.is_some_and(|it| self.namespaces.is_running(it)),
         };
         self.agent.amend(id, amendment).await
-    }
-
-    /// Whether the container with this network namespace is known to run.
-    fn is_running(&self, namespace: &Path) -> bool {
-        self.running.lock().values().any(|it| it == namespace)
     }
 }
 
@@ -528,7 +471,7 @@ impl Driver for DockerDriver {
             Scope::Swarm(invitations) => swarm::create_network(&self, &call, invitations).await,
         }
         .map_err(driver_error)?;
-        self.new_network.notify_one();
+        self.announcements.notify();
         Ok(())
     }
 
@@ -539,7 +482,7 @@ impl Driver for DockerDriver {
 
     async fn free_network(self: Arc<Self>, call: DeleteNetwork) {
         debug!(network = call.id, "network removed from Docker's swarm");
-        self.new_network.notify_one();
+        self.announcements.notify();
     }
 
     async fn delete_network(self: Arc<Self>, call: DeleteNetwork) {
@@ -590,19 +533,17 @@ impl Driver for DockerDriver {
         let record = self.records.endpoints.get(&call.id);
         if !self.disconnect(call.id).await {
             // Docker cleans up after a reboot or a crash. The next container is probably not this one.
-            for address in record.into_iter().flat_map(|record| record.addresses) {
-                self.restarts.lock().fix(address);
-            }
+            self.reservations
+                .fix(record.into_iter().flat_map(|record| record.addresses));
         }
     }
 
     async fn delete_endpoint(self: Arc<Self>, call: EndpointCall) {
-        self.closing.lock().remove(&call.id);
+        self.namespaces.end_closing(&call.id);
         // An earlier agent may have made it. Docker gives its addresses back next.
         let record = self.records.endpoints.take(&call.id);
-        for address in record.into_iter().flat_map(|record| record.fixed) {
-            self.restarts.lock().fix(address);
-        }
+        self.reservations
+            .fix(record.into_iter().flat_map(|record| record.fixed));
         // After a failed join there is no other call.
         self.disconnect(call.id).await;
     }

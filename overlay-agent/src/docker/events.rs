@@ -1,20 +1,13 @@
 //! Connects to Docker and reads its events. They only say when to compare: one that is lost delays a change until the next
 //! regular comparison. Only the end of the stream ends a connection.
 
-use std::{
-    pin::pin,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, future::join};
 use overlay_config::Settings;
 use overlay_docker::engine::{Engine, EngineError, EngineEvent};
 use overlay_model::chain;
-use tokio::{
-    sync::mpsc,
-    time::{Instant, sleep},
-};
+use tokio::{sync::mpsc, time::sleep};
 use tracing::{info, warn};
 
 use super::{
@@ -39,14 +32,12 @@ pub(super) async fn run(driver: Arc<DockerDriver>) {
                 }
                 note_proxy(&driver.agent.settings).await;
                 was_connected = true;
-                driver.is_connected.store(true, Ordering::Relaxed);
-                let ended = Box::pin(run_connected(&driver, &engine)).await;
-                driver.is_connected.store(false, Ordering::Relaxed);
-                ended
+                driver.connection.set_up();
+                Box::pin(run_connected(&driver, &engine)).await
             }
             Err(error) => error,
         };
-        *driver.engine_down_at.lock() = Instant::now();
+        driver.connection.set_down();
         let reason = chain(&ended);
         if was_connected {
             info!(reason, "not connected; the agent waits for Docker");
@@ -75,7 +66,8 @@ async fn note_proxy(settings: &Settings) {
     }
 }
 
-/// Before 29.8 (moby#53118), dockerd accepts the IPv6 clients of its routing mesh, and never answers them.
+/// Before 29.8, dockerd accepts the IPv6 clients of its routing mesh, and never answers them
+/// (<https://github.com/moby/moby/issues/53118>).
 fn has_mesh_proxy(release: &str) -> bool {
     let mut numbers = release.split('.').map(|it| it.parse::<u32>().ok());
     (numbers.next().flatten(), numbers.next().flatten()) >= (Some(29), Some(8))

@@ -14,6 +14,7 @@
 //! Docker waits for the driver while it starts. So a call waits for an answer of Docker only for a limited time.
 
 mod addresses;
+mod connection;
 mod containers;
 mod driver;
 mod events;
@@ -27,29 +28,28 @@ mod socket;
 mod swarm;
 mod waiting;
 
-use std::sync::{Arc, atomic::AtomicBool};
+use std::sync::Arc;
 
 use overlay_docker::{
     engine::{Listing, Unreadable},
     plugin,
 };
 use overlay_model::{ClusterService, ServiceId};
-use parking_lot::Mutex;
-use tokio::{
-    net::UnixListener,
-    sync::{Notify, mpsc},
-    time::Instant,
-};
+use tokio::{net::UnixListener, sync::mpsc};
 
 use self::{
-    containers::{moves, policies::Labelled},
+    addresses::Reservations,
+    connection::Connection,
+    containers::{moves, namespaces::Namespaces, networks::Inspected, policies::Labelled},
     driver::{DockerDriver, Scope},
-    waiting::Deadlines,
+    networks::Announcements,
+    swarm::Standing,
+    waiting::Patience,
 };
 pub(crate) use self::{
     refused::CANNOT_START,
     socket::{inherited as inherited_socket, try_listen},
-    swarm::{membership::INVITATIONS, stand_by},
+    swarm::{membership::INVITATIONS, yield_to_other_agent},
 };
 use crate::{
     agent::{Agent, docker::Records},
@@ -97,8 +97,7 @@ pub(crate) async fn run(
 fn start(listener: UnixListener, agent: Arc<Agent>, records: Arc<Records>, tasks: &mut Supervisor) {
     let (moves, arriving) = mpsc::unbounded_channel();
     let (invitations, invited) = mpsc::unbounded_channel();
-    let (scope, announced, [plane_timeout, network_timeout]) = if agent.settings.docker.is_for_swarm
-    {
+    let (scope, announced, timeouts) = if agent.settings.docker.is_for_swarm {
         (
             Scope::Swarm(invitations),
             plugin::Scope::Swarm,
@@ -109,29 +108,17 @@ fn start(listener: UnixListener, agent: Arc<Agent>, records: Arc<Records>, tasks
     };
     let driver = Arc::new(DockerDriver {
         labelled: Labelled::new(&agent.settings.data_dir),
-        engine_down_at: Mutex::new(agent.started.into()),
+        connection: Connection::new(agent.started.into()),
         agent,
         records,
         scope,
         moves,
-        plane_deadline: Deadlines::new(plane_timeout),
-        manager_deadline: Deadlines::new(driver::MANAGER_TIMEOUT),
-        network_deadlines: Deadlines::new(network_timeout),
-        permits: Mutex::default(),
-        restarts: Mutex::default(),
-        offers: Mutex::default(),
-        ports_by_label: Mutex::default(),
-        running: Mutex::default(),
-        ran_before: Mutex::default(),
-        closing: Mutex::default(),
-        inspected_networks: Mutex::default(),
-        join_failure: Mutex::default(),
-        awaited_since: Mutex::default(),
-        all_listed_at: Mutex::new(Instant::now()),
-        new_network: Notify::new(),
-        is_connected: AtomicBool::new(false),
-        is_invited: AtomicBool::new(false),
-        is_manager: AtomicBool::new(false),
+        standing: Standing::default(),
+        patience: Patience::new(timeouts),
+        reservations: Reservations::default(),
+        announcements: Announcements::new(),
+        inspected: Inspected::default(),
+        namespaces: Namespaces::default(),
     });
     let server = plugin::serve(listener, Arc::clone(&driver), announced, tasks.token());
     tasks.spawn_graceful("Docker driver", server);

@@ -13,7 +13,7 @@ use overlay_config::DockerSettings;
 use tokio::{net::UnixListener, time::sleep};
 
 use crate::{
-    host_network::store,
+    host_network::descriptors,
     problems::{Kind, Problem, Problems},
 };
 
@@ -83,7 +83,7 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
 
 /// The socket that systemd has passed, once.
 pub(crate) fn inherited() -> io::Result<Option<UnixListener>> {
-    let Some(listener) = store::take_activation_socket().map(unix::UnixListener::from) else {
+    let Some(listener) = descriptors::take_activation_socket().map(unix::UnixListener::from) else {
         return Ok(None);
     };
     // Fails for a socket of another family.

@@ -1,6 +1,6 @@
 //! How Docker's calls and the comparisons wait for the cluster.
 
-use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, future::pending, pin::pin, sync::Arc, time::Duration};
 
 use overlay_model::ClusterView;
 use parking_lot::Mutex;
@@ -17,16 +17,63 @@ use crate::{
 /// How long after a missed deadline further calls fail at once.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
+/// How long calls wait for the data plane on a manager of Docker's swarm. `docker swarm init --force-new-cluster` has 15 s
+/// to end the tasks and then the manager, which alone may take 8 s
+/// (<https://github.com/moby/moby/blob/v28.5.2/daemon/cluster/noderunner.go#L325>).
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// How long the calls of the driver wait for the cluster.
+#[derive(Debug)]
+pub(super) struct Patience {
+    plane: Deadlines,
+    /// The same for [`MANAGER_TIMEOUT`].
+    on_manager: Deadlines,
+    /// By Docker's identifier.
+    networks: Deadlines,
+}
+
+impl Patience {
+    pub(super) fn new([for_plane, for_network]: [Duration; 2]) -> Self {
+        Self {
+            plane: Deadlines::new(for_plane),
+            on_manager: Deadlines::new(MANAGER_TIMEOUT),
+            networks: Deadlines::new(for_network),
+        }
+    }
+
+    /// False if the deadline passes first. The role is only asked when the shorter one has passed: it may not be known before.
+    pub(super) async fn for_plane(
+        &self,
+        started: impl Future<Output = ()>,
+        is_manager: impl FnOnce() -> bool,
+    ) -> bool {
+        let mut waiting = pin!(self.plane.wait("", started));
+        match self.on_manager.wait("", &mut waiting).await {
+            Some(waited) => waited.is_some(),
+            None => !is_manager() && waiting.await.is_some(),
+        }
+    }
+
+    /// `None` if the deadline for the network with this identifier passes first.
+    pub(super) async fn for_network<T>(
+        &self,
+        id: &str,
+        done: impl Future<Output = T>,
+    ) -> Option<T> {
+        self.networks.wait(id, done).await
+    }
+}
+
 /// Calls that wait for the same thing share a deadline. Docker makes them one after the other, and the sum of their
 /// timeouts would exceed its own.
 #[derive(Debug)]
-pub(super) struct Deadlines {
+struct Deadlines {
     timeout: Duration,
     by_subject: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl Deadlines {
-    pub(super) fn new(timeout: Duration) -> Self {
+    fn new(timeout: Duration) -> Self {
         let by_subject = Mutex::default();
         Self {
             timeout,
@@ -35,7 +82,7 @@ impl Deadlines {
     }
 
     /// `None` if the deadline passes first.
-    pub(super) async fn wait<T>(&self, subject: &str, done: impl Future<Output = T>) -> Option<T> {
+    async fn wait<T>(&self, subject: &str, done: impl Future<Output = T>) -> Option<T> {
         let deadline = {
             let (mut deadlines, now) = (self.by_subject.lock(), Instant::now());
             deadlines.retain(|_, deadline| now < *deadline + AFTERMATH);

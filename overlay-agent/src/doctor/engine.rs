@@ -16,7 +16,7 @@ use crate::agent::docker::records::plugin_marker;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// They crash when a container leaves the network that has its default route (moby#51554).
+/// They crash when a container leaves the network that has its default route (<https://github.com/moby/moby/issues/51554>).
 const CRASHING: [&str; 3] = ["29.0.0", "29.0.1", "29.0.2"];
 
 /// Where Docker mounts the network namespaces of its containers.

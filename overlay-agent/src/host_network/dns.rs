@@ -15,10 +15,11 @@ use std::{
 use overlay_kernel::netlink::{Error, Namespace, Socket, VethPair};
 
 use super::{
-    alias::alias,
+    descriptors,
     gateway::{DNS_V4, DNS_V6, GatewayError, MTU, configure_end, delete, ensure_address, find_own},
     hops::{NextHop, ensure_route},
-    mac, store,
+    mac,
+    ownership::alias,
     sysctl::{has_ipv6, set_ipv6},
 };
 
@@ -43,11 +44,11 @@ pub(crate) fn open_namespace() -> Result<Arc<Namespace>, Error> {
         remark: None,
         source,
     };
-    if let Some(stored) = store::get(STORED_NAMESPACE).map_err(failed)? {
+    if let Some(stored) = descriptors::get(STORED_NAMESPACE).map_err(failed)? {
         return Namespace::open(format!("/proc/self/fd/{}", stored.as_raw_fd())).map(Arc::new);
     }
     let namespace = create_namespace()?;
-    store::put(STORED_NAMESPACE, &namespace).map_err(failed)?;
+    descriptors::put(STORED_NAMESPACE, &namespace).map_err(failed)?;
     Ok(namespace)
 }
 

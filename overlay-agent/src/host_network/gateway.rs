@@ -18,7 +18,6 @@ use overlay_kernel::netlink::{
 use overlay_model::{Forwarded, TransitPools, chain};
 
 use super::{
-    alias::{alias, other_owner},
     dns,
     dns::DnsPair,
     firewall::Firewall,
@@ -26,6 +25,7 @@ use super::{
     hops::{ensure_pool, prefer_main_table, remove_other_pools, remove_policy_rules},
     mac,
     nft::RulesError,
+    ownership::{alias, other_owner},
     pools,
     pools::{Overlap, Pools},
     probes, rules,
@@ -93,9 +93,9 @@ impl From<GatewayError> for OperationError {
     }
 }
 
-/// The desired state of the gateway.
+/// The desired state of the agent's gateway: its interface pair, and the host's rules for it.
 #[derive(Clone, Debug)]
-pub(super) struct HostGateway {
+pub(super) struct GatewayPair {
     /// The transit pools; `None` if the gateway is disabled.
     pub(super) pools: Option<Pools>,
     /// Whether stale routes to previous pools have been removed.
@@ -115,7 +115,7 @@ pub(super) struct HostGateway {
     pub(super) has_legacy_rules: bool,
 }
 
-impl HostGateway {
+impl GatewayPair {
     /// Creates or repairs the gateway and its rules. Rules come first: no packet may leave without them.
     pub(super) fn ensure(
         &mut self,

@@ -1,9 +1,9 @@
 //! The host's network: the devices, rules and settings that the agent creates, and the underlay that it reads.
 
-mod alias;
 pub(crate) mod boot;
 #[cfg(test)]
 mod datapath_tests;
+pub(crate) mod descriptors;
 mod dns;
 pub(crate) mod docker_bridges;
 pub(crate) mod docker_gateway;
@@ -24,6 +24,7 @@ mod mac;
 pub(crate) mod neighbour_limit;
 mod nft;
 pub(crate) mod nics;
+mod ownership;
 mod pair;
 mod pools;
 pub(crate) mod port_users;
@@ -34,7 +35,6 @@ mod reserve;
 pub(crate) mod routes;
 mod rules;
 pub(crate) mod socket_lists;
-pub(crate) mod store;
 mod sysctl;
 mod tc;
 #[cfg(test)]
@@ -47,7 +47,7 @@ use std::{collections::BTreeSet, net::IpAddr, path::Path, sync::Arc};
 pub(crate) use dns::{
     STORED_NAMESPACE as STORED_DNS_NAMESPACE, open_namespace as open_dns_namespace,
 };
-use gateway::HostGateway;
+use gateway::GatewayPair;
 pub(crate) use gateway::{
     DNS_ADDRESSES, DNS_PORT, DNS_V4, DNS_V6, GatewayError, NEAR as GATEWAY_NAME, front,
     host_address,
@@ -92,7 +92,7 @@ pub(crate) struct KernelHostNetwork {
     uses_netkit: bool,
     tunnel: Tunnel,
     reserved: Reserved,
-    gateway: HostGateway,
+    gateway: GatewayPair,
 }
 
 impl KernelHostNetwork {
@@ -103,7 +103,7 @@ impl KernelHostNetwork {
             run_dir: run_dir.to_owned(),
             ifindex: None,
         };
-        let gateway = HostGateway {
+        let gateway = GatewayPair {
             pools: None,
             is_clean: false,
             dns: None,

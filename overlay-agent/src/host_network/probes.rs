@@ -12,9 +12,9 @@ use overlay_kernel::netlink::{Error, Namespace, Route, Socket, VethPair};
 use overlay_model::MacAddress;
 
 use super::{
-    alias::alias,
     gateway::{GatewayError, configure_end, delete, ensure_address, find_own},
     mac,
+    ownership::alias,
 };
 
 /// Both ends of the plain pair, and of the encrypted one.

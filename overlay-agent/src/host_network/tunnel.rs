@@ -10,7 +10,7 @@ use overlay_kernel::netlink::{Error, Link, Socket, VxlanDevice, VxlanSettings};
 use overlay_model::chain;
 
 use super::{
-    alias::{alias, other_owner},
+    ownership::{alias, other_owner},
     port_users::{PortHolder, holder},
     sysctl::{forward, set_ipv6},
 };

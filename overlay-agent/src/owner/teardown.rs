@@ -9,7 +9,7 @@ use overlay_kernel::xfrm::{self, XfrmSocket};
 use overlay_model::{Attachment, chain, count};
 
 use super::{DataPlaneError, Store};
-use crate::host_network::{KernelHostNetwork, KernelTraffic, TunnelError, store};
+use crate::host_network::{KernelHostNetwork, KernelTraffic, TunnelError, descriptors};
 
 /// Removes all kernel state and returns what was removed. The devices of another agent are left in place.
 pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlaneError> {
@@ -46,7 +46,7 @@ pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlan
 
 /// Removes the programs, maps, gateway, vxlan device and DNS sockets. Endpoints must already have been removed.
 pub(crate) fn remove_datapath(run_dir: &Path) -> Result<(), DataPlaneError> {
-    store::close_dns_sockets();
+    descriptors::close_dns_sockets();
     remove_filters(run_dir, &mut *KernelTraffic::open()?)?;
     remove_pins(run_dir)?;
     // The port is unused, because nothing is created.

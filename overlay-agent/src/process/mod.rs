@@ -67,9 +67,9 @@ pub fn run(settings: Settings, cancel: CancellationToken) -> BoxFuture<'static, 
 }
 
 async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<()> {
-    host_network::store::adopt();
+    host_network::descriptors::adopt();
     systemd::check_bpf_mount()?;
-    docker::stand_by(&settings, &cancel).await?;
+    docker::yield_to_other_agent(&settings, &cancel).await?;
     if cancel.is_cancelled() {
         return Ok(());
     }

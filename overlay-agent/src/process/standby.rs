@@ -22,7 +22,7 @@ use tracing::{debug, info, warn};
 
 use crate::{
     docker::{self, CANNOT_START},
-    host_network::{boot, release_ports, store},
+    host_network::{boot, descriptors, release_ports},
     owner::{Store, close_unguarded},
 };
 
@@ -31,8 +31,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Leaves the reason for Docker's users, and nothing for which DNS queries would wait.
 pub fn note_failed_start(run_dir: &Path, error: &(dyn Error + 'static)) {
-    store::close_dns_sockets();
-    if store::exists()
+    descriptors::close_dns_sockets();
+    if descriptors::exists()
         && let Err(error) = boot::START_ERROR.set(run_dir, &format!("{}\n", chain(error)))
     {
         debug!(

@@ -16,8 +16,8 @@ use super::{flow::now, prefix::Aligned};
 #[map]
 static DIRECT_SUBNET: LpmTrie<BlockKey, Subnet> = LpmTrie::pinned(16_384, BPF_F_NO_PREALLOC);
 
-#[map]
-static DIRECT_PATH: HashMap<PathKey, Path> = HashMap::pinned(MAX_PATHS, BPF_F_NO_PREALLOC);
+#[map(name = "DIRECT_PATH")]
+static DIRECT_ROUTE: HashMap<PathKey, Path> = HashMap::pinned(MAX_PATHS, BPF_F_NO_PREALLOC);
 
 /// The copy of a path. Aligned, because the verifier requires that on the stack.
 #[repr(C, align(8))]
@@ -31,7 +31,7 @@ pub(crate) fn subnet(address: &Address) -> Option<&'static Subnet> {
 /// Calls `send` if the path has not expired.
 #[inline(always)]
 pub(crate) fn with_path(key: &PathKey, send: impl FnOnce(&Path) -> bool) -> bool {
-    let Some(path) = DIRECT_PATH.get_ptr(key) else {
+    let Some(path) = DIRECT_ROUTE.get_ptr(key) else {
         return false;
     };
     // SAFETY: plain data; see [`super`]. One packet may go to another node, which has no such container.
@@ -42,7 +42,7 @@ pub(crate) fn with_path(key: &PathKey, send: impl FnOnce(&Path) -> bool) -> bool
 /// Notes that a probe has returned.
 #[inline(always)]
 pub(crate) fn renew(key: &PathKey, nonce: [u8; 4]) {
-    let Some(path) = DIRECT_PATH.get_ptr_mut(key) else {
+    let Some(path) = DIRECT_ROUTE.get_ptr_mut(key) else {
         return;
     };
     // SAFETY: a valid entry, to which nobody keeps a reference.

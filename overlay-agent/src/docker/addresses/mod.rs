@@ -1,6 +1,7 @@
 //! The address driver: subnets for Docker's networks, and addresses for their containers.
 
 mod pools;
+mod reservations;
 mod restarts;
 
 use std::net::IpAddr;
@@ -16,7 +17,7 @@ use overlay_model::{ClusterNetwork, OverlayAddress};
 use tokio::time::Instant;
 use tracing::debug;
 
-pub(super) use self::{pools::Offers, restarts::Restarts};
+pub(super) use self::reservations::Reservations;
 use super::driver::{DockerDriver, Scope};
 use crate::{
     agent::docker::records::NetworkRecord,
@@ -39,7 +40,7 @@ impl DockerDriver {
             pools.push(AddressPool::default_ipv4());
         }
         // Locked first: a subnet is either offered or in a record.
-        let mut offers = self.offers.lock();
+        let mut offers = self.reservations.offers.lock();
         let networks = self.networks().into_iter();
         let of_cluster = networks.flat_map(|known| known.network.subnets);
         let records = self.records.networks.all().into_values();
@@ -81,7 +82,9 @@ impl DockerDriver {
                 gateways.find(|gateway| subnet.contains(gateway))
             });
             let gateway = call.address.or(gateway);
-            return with_length(gateway.unwrap_or_else(|| self.offers.lock().gateway(subnet)));
+            return with_length(
+                gateway.unwrap_or_else(|| self.reservations.offers.lock().gateway(subnet)),
+            );
         }
         // The managers of Docker's swarm ask for addresses before this host has the network.
         let is_created =
@@ -100,10 +103,10 @@ impl DockerDriver {
             None => self.reserve_any(&name, subnet).await?,
         };
         if call.address.is_some() {
-            self.restarts.lock().fix(address.addr());
+            self.reservations.fix([address.addr()]);
         }
         if let Some(permit) = permit {
-            self.permits.lock().insert((name, address.addr()), permit);
+            self.reservations.keep_permit(name, address.addr(), permit);
         }
         Ok(address)
     }
@@ -147,7 +150,11 @@ impl DockerDriver {
         network: &str,
         subnet: IpNet,
     ) -> Result<(IpNet, Option<AttachPermit>), ApiError> {
-        let last = self.restarts.lock().take(subnet, Instant::now());
+        let last = self
+            .reservations
+            .restarts
+            .lock()
+            .take(subnet, Instant::now());
         if let Some(last) = last
             && let Ok(reserved) = self
                 .agent
@@ -189,21 +196,18 @@ impl DockerDriver {
         else {
             return;
         };
-        self.forget_permit(&network.network.name, address);
+        self.reservations
+            .forget_permit(&network.network.name, address);
         let vni = network.network.vni;
         let unused = OverlayAddress { vni, address };
         let release = owner::call(&plane.commands, move |owner| owner.release_address(unused));
         if release.await.is_err() {
             debug!("address not released: the agent is stopping");
         }
-        self.restarts
+        self.reservations
+            .restarts
             .lock()
             .release(subnet, address, Instant::now());
-    }
-
-    pub(super) fn forget_permit(&self, network: &str, address: IpAddr) {
-        let permit = self.permits.lock().remove(&(network.to_owned(), address));
-        drop(permit);
     }
 
     fn network_with(&self, subnet: IpNet) -> Option<ClusterNetwork> {

@@ -17,7 +17,7 @@ const OFFER_TIME: Duration = Duration::from_mins(1);
 
 /// Subnets that Docker has got, until it has created their networks. Compose creates several at the same time.
 #[derive(Debug, Default)]
-pub(in crate::docker) struct Offers(BTreeMap<IpNet, Offer>);
+pub(super) struct Offers(BTreeMap<IpNet, Offer>);
 
 #[derive(Debug)]
 struct Offer {
@@ -28,7 +28,7 @@ struct Offer {
 
 impl Offers {
     /// Offers the requested subnet, or else one of `pools` that overlaps nothing `used`.
-    pub(in crate::docker) fn make(
+    pub(super) fn make(
         &mut self,
         call: &RequestPool,
         pools: &[Pool],
@@ -44,18 +44,18 @@ impl Offers {
     }
 
     /// As with Docker's own address driver, the default gateway is the first address that a container could get.
-    pub(in crate::docker) fn gateway(&self, subnet: IpNet) -> IpAddr {
+    pub(super) fn gateway(&self, subnet: IpNet) -> IpAddr {
         let first = self.range(subnet).map(|range| range.network());
         let first = first.filter(|first| *first != subnet.network());
         first.unwrap_or_else(|| first_host(subnet))
     }
 
-    pub(in crate::docker) fn range(&self, subnet: IpNet) -> Option<IpNet> {
+    pub(super) fn range(&self, subnet: IpNet) -> Option<IpNet> {
         self.0.get(&subnet)?.range
     }
 
     /// Docker has created the network of these subnets.
-    pub(in crate::docker) fn end(&mut self, subnets: &[IpNet]) {
+    pub(super) fn end(&mut self, subnets: &[IpNet]) {
         self.0.retain(|subnet, _| !subnets.contains(subnet));
     }
 }

@@ -15,7 +15,7 @@ const RETURN_TIME: Duration = Duration::from_mins(1);
 
 /// The addresses that wait for their containers.
 #[derive(Debug, Default)]
-pub(in crate::docker) struct Restarts {
+pub(super) struct Restarts {
     /// The last address of each subnet that Docker gave back, and when.
     last: BTreeMap<IpNet, (IpAddr, Instant)>,
     /// Addresses in use that Docker has asked for by name (`--ip`).
@@ -24,30 +24,30 @@ pub(in crate::docker) struct Restarts {
 
 impl Restarts {
     /// This address must not go to the next container: its own one will ask for it again, or has ended long ago.
-    pub(in crate::docker) fn fix(&mut self, address: IpAddr) {
+    pub(super) fn fix(&mut self, address: IpAddr) {
         self.last.retain(|_, (last, _)| *last != address);
         self.fixed.insert(address);
     }
 
     /// Whether [`Self::fix`] was called since the address was last given back.
-    pub(in crate::docker) fn is_fixed(&self, address: IpAddr) -> bool {
+    pub(super) fn is_fixed(&self, address: IpAddr) -> bool {
         self.fixed.contains(&address)
     }
 
     /// Docker has given an address back.
-    pub(in crate::docker) fn release(&mut self, subnet: IpNet, address: IpAddr, now: Instant) {
+    pub(super) fn release(&mut self, subnet: IpNet, address: IpAddr, now: Instant) {
         if !self.fixed.remove(&address) {
             self.last.insert(subnet, (address, now));
         }
     }
 
     /// A new network has this subnet. What an earlier one gave back, such as its gateway, may be outside its range.
-    pub(in crate::docker) fn forget(&mut self, subnet: IpNet) {
+    pub(super) fn forget(&mut self, subnet: IpNet) {
         self.last.remove(&subnet);
     }
 
     /// The address for the next container, if one waits.
-    pub(in crate::docker) fn take(&mut self, subnet: IpNet, now: Instant) -> Option<IpAddr> {
+    pub(super) fn take(&mut self, subnet: IpNet, now: Instant) -> Option<IpAddr> {
         let (address, since) = self.last.remove(&subnet)?;
         (now.duration_since(since) < RETURN_TIME).then_some(address)
     }

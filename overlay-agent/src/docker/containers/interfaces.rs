@@ -139,7 +139,7 @@ pub(super) async fn remove_others(
         .flat_map(|it| &it.endpoints)
         .map(|it| &it.id)
         .collect();
-    let ran_before = std::mem::take(&mut *driver.ran_before.lock());
+    let ran_before = driver.namespaces.take_interrupted();
     let all = plane.shared.directory().all();
     for (id, endpoint) in all {
         if endpoint.is_dockers

@@ -129,9 +129,8 @@ async fn publish(
     }
     if container.ports.is_empty() {
         driver
-            .ports_by_label
-            .lock()
-            .insert(container.namespace.clone());
+            .namespaces
+            .note_labelled_ports(container.namespace.clone());
     }
     publish_missing(
         driver,

@@ -5,6 +5,7 @@ mod images;
 mod interfaces;
 mod labels;
 pub(super) mod moves;
+pub(super) mod namespaces;
 pub(super) mod networks;
 pub(super) mod policies;
 mod signals;
@@ -222,9 +223,8 @@ impl<'a> Containers<'a> {
         let listed = running.objects.into_iter().map(|it| (it.id.clone(), it));
         let before = std::mem::replace(&mut self.listed, listed.collect());
         self.driver
-            .running
-            .lock()
-            .retain(|id, _| self.listed.contains_key(id));
+            .namespaces
+            .retain_running(|id| self.listed.contains_key(id));
         let differs = |now: &&ListedContainer| {
             let mut ours = now
                 .endpoints
@@ -383,9 +383,8 @@ impl<'a> Containers<'a> {
         let (driver, engine) = (self.driver, self.engine);
         driver.labelled.note(&container);
         driver
-            .running
-            .lock()
-            .insert(container.id.clone(), container.namespace.clone());
+            .namespaces
+            .note_running(container.id.clone(), container.namespace.clone());
         let mut problems = attach_again(&driver.agent, &driver.records, &container).await;
         let all = container.endpoints.clone();
         container
@@ -483,18 +482,13 @@ impl<'a> Containers<'a> {
     }
 
     fn forget(&mut self, id: &str) {
-        if let Some(container) = self.known.remove(id) {
-            self.driver
-                .ports_by_label
-                .lock()
-                .remove(&container.namespace);
-        }
+        let namespace = self.known.remove(id).map(|it| it.namespace);
+        self.driver.namespaces.forget(id, namespace.as_deref());
         self.policies.remove(id);
         self.detours.forget(self.driver, id);
         self.stopping.remove(id);
         self.listed.remove(id);
         self.driver.labelled.forget(id);
-        self.driver.running.lock().remove(id);
         self.abort_inspection(id);
         self.set_problems(id, Vec::new());
     }
@@ -683,9 +677,8 @@ impl Drop for Containers<'_> {
     fn drop(&mut self) {
         let endpoints = self.known.values().flat_map(|it| &it.endpoints);
         self.driver
-            .ran_before
-            .lock()
-            .extend(endpoints.map(|it| it.id.clone()));
+            .namespaces
+            .note_interruption(endpoints.map(|it| it.id.clone()));
     }
 }
 

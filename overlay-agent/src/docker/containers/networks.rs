@@ -1,10 +1,13 @@
 //! The networks of a container, whatever their driver.
 
+use std::collections::BTreeMap;
+
 use overlay_docker::{
     engine::{ContainerEndpoint, Engine, EngineError, EngineNetwork},
     is_our_driver,
 };
 use overlay_model::{ForeignNetwork, SearchOrder};
+use parking_lot::Mutex;
 
 use crate::docker::{
     driver::{DockerDriver, Scope},
@@ -111,7 +114,11 @@ impl Networks {
     }
 }
 
-/// What is read here never changes, so Docker is asked about a network only once.
+/// Networks of containers for which this driver has no record, by Docker's identifier. What is read of them never changes,
+/// so Docker is asked only once.
+#[derive(Debug, Default)]
+pub(in crate::docker) struct Inspected(Mutex<BTreeMap<String, EngineNetwork>>);
+
 async fn inspect(
     driver: &DockerDriver,
     engine: &Engine,
@@ -122,13 +129,13 @@ async fn inspect(
     if id.is_empty() {
         return engine.network(&endpoint.network_name).await;
     }
-    if let Some(known) = driver.inspected_networks.lock().get(id) {
+    if let Some(known) = driver.inspected.0.lock().get(id) {
         return Ok(Some(known.clone()));
     }
     let found = engine.network(id).await?;
     // Docker's swarm allocates the subnets later.
     if let Some(found) = found.as_ref().filter(|it| !it.subnets.is_empty()) {
-        let mut known = driver.inspected_networks.lock();
+        let mut known = driver.inspected.0.lock();
         if known.len() >= MAX_INSPECTED {
             known.clear();
         }

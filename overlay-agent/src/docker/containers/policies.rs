@@ -5,7 +5,6 @@ use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
-    sync::atomic::Ordering,
     time::Duration,
 };
 
@@ -105,7 +104,7 @@ impl Labelled {
 /// The policy of a new endpoint in a container's namespace, until its labels are read.
 pub(in crate::docker) async fn pending(driver: &DockerDriver, namespace: &Path) -> EndpointPolicy {
     let labelled = &driver.labelled;
-    let is_connected = driver.is_connected.load(Ordering::Relaxed);
+    let is_connected = driver.connection.is_up();
     let limit = if is_connected { TIMEOUTS.0 } else { TIMEOUTS.1 };
     let expects_rules = match timeout(limit, may_have_rules(driver, namespace)).await {
         Ok(Ok(may_have)) => may_have,

@@ -3,7 +3,7 @@
 //! From Docker 28 on, the container's first process waits in the network namespace while the driver is called. Its cgroup
 //! has the container's identifier, and Docker's list has the rest.
 
-use std::{fs, os::unix::fs::MetadataExt as _, path::Path, sync::atomic::Ordering, time::Duration};
+use std::{fs, os::unix::fs::MetadataExt as _, path::Path, time::Duration};
 
 use overlay_api::ApiError;
 use overlay_docker::engine::{Engine, ListedContainer};
@@ -43,7 +43,7 @@ impl Starting {
         namespace: &Path,
         vni: Vni,
     ) -> Option<Self> {
-        if !driver.is_connected.load(Ordering::Relaxed) {
+        if !driver.connection.is_up() {
             return None;
         }
         let namespace = namespace.to_owned();

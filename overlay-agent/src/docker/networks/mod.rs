@@ -1,6 +1,7 @@
 //! Which network of the cluster each of Docker's stands for. Both scopes build on this.
 
 pub(super) mod adoption;
+mod announcements;
 
 use std::{cmp::Reverse, future::pending, time::Duration};
 
@@ -14,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use self::adoption::conflict;
+pub(super) use self::announcements::Announcements;
 use super::{
     driver::{DockerDriver, driver_error},
     unreadable,
@@ -90,7 +92,7 @@ impl<'a> Networks<'a> {
             }
         };
         tokio::select! {
-            () = self.driver.new_network.notified() => {}
+            () = self.driver.announcements.notified() => {}
             () = due => {}
         }
         self.next = None;
@@ -160,7 +162,7 @@ impl<'a> Networks<'a> {
             if is_listed(&id) || all.may_hide(&id) {
                 continue;
             }
-            if asked >= self.driver.all_listed_at() {
+            if self.driver.announcements.are_listed_at(asked) {
                 debug!(id, "Docker removed a network without calling the driver");
                 drop(records.networks.take(&id));
             } else if record.network.is_none() {

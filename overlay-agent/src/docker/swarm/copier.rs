@@ -1,10 +1,7 @@
 //! Which manager copies Docker's networks and services. It is Docker's leader, if that runs an agent: while it is down,
 //! Docker changes nothing anyway. The others look now and then, for `doctor`, and step in if the copy makes no progress.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use overlay_api::types::NodeState;
 use overlay_docker::engine::{Engine, EngineNode};
@@ -43,7 +40,7 @@ impl Copier {
     /// [`Turn::Copy`] also where nobody is chosen: on workers, and in a swarm that does not follow Docker's.
     pub(super) async fn turn(&mut self, driver: &DockerDriver, engine: &Engine) -> Turn {
         let access = driver.agent.manager().ok();
-        let Some(access) = access.filter(|_| driver.is_manager.load(Ordering::Relaxed)) else {
+        let Some(access) = access.filter(|_| driver.standing.is_manager()) else {
             return Turn::Copy;
         };
         self.managers.take_if(|(_, at)| at.elapsed() >= INTERVAL);

@@ -2,7 +2,7 @@
 //! They wait, because a rejected task pauses an update. But `docker swarm leave` and `init --force-new-cluster` fail if
 //! one step of a task takes 15 s, so a step only waits longer than that while the join makes progress.
 
-use std::{future::pending, sync::atomic::Ordering, time::Duration};
+use std::{future::pending, time::Duration};
 
 use overlay_api::ApiError;
 use overlay_docker::engine::{Engine, EngineError, EngineNetwork};
@@ -41,8 +41,7 @@ impl Waited {
         if driver.agent.is_resuming() {
             driver.present_plane()?;
         }
-        let failure = driver.join_failure.lock().clone();
-        Err(match failure {
+        Err(match driver.standing.failure() {
             Some(ApiError { error, help, .. }) => ApiError {
                 help,
                 ..ApiError::unavailable(format!("{WHAT}: {error}"))
@@ -68,12 +67,12 @@ pub(in crate::docker) async fn wait(
         is_member = driver.wait_for_start(wait_until_member(driver)) => is_member,
         never = asking => never,
     };
-    if !is_member && is_first && driver.join_failure.lock().is_none() {
-        let since = *driver.awaited_since.lock().get_or_insert(began);
+    if !is_member && is_first && driver.standing.failure().is_none() {
+        let since = driver.standing.begin_waiting(began);
         let end = since + JOIN_TIMEOUT;
         let stalled = async {
             sleep_until(since + patience).await;
-            while is_under_way(driver) {
+            while driver.standing.is_under_way() {
                 sleep(INTERVAL).await;
             }
         };
@@ -88,25 +87,18 @@ pub(in crate::docker) async fn wait(
     if !is_member {
         return Waited::TimedOut;
     }
-    *driver.awaited_since.lock() = None;
+    driver.standing.end_waiting();
     Waited::Member
-}
-
-/// A manager needs no invitation.
-fn is_under_way(driver: &DockerDriver) -> bool {
-    (driver.is_manager.load(Ordering::Relaxed) || driver.is_invited.load(Ordering::Relaxed))
-        && driver.join_failure.lock().is_none()
 }
 
 /// Whether a task has waited in vain for this node to join.
 pub(super) fn is_rejecting(driver: &DockerDriver) -> bool {
-    let since = *driver.awaited_since.lock();
-    let limit = if is_under_way(driver) {
+    let limit = if driver.standing.is_under_way() {
         JOIN_TIMEOUT
     } else {
         WHILE_STARTING
     };
-    since.is_some_and(|since| since.elapsed() >= limit)
+    driver.standing.awaited_for().is_some_and(|it| it >= limit)
 }
 
 /// A manager with a network from before dockerd's start may have been restored, and `--force-new-cluster` does not wait long for its tasks.
@@ -116,7 +108,7 @@ async fn may_join(driver: &DockerDriver, network: &str) -> Result<bool, EngineEr
         return Ok(true);
     }
     let found = engine.network(network).await?;
-    let uptime = driver.engine_down_at.lock().elapsed();
+    let uptime = driver.connection.uptime();
     Ok(found.is_some_and(|found| is_younger_than(&found, uptime)))
 }
 

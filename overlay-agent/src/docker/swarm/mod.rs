@@ -13,17 +13,13 @@ mod failed_starts;
 pub(super) mod joining;
 pub(super) mod membership;
 mod networks;
+mod other_agent;
 mod replacement;
 mod resolver;
 mod services;
-mod standby;
+mod standing;
 
-use std::{
-    convert::Infallible,
-    net::IpAddr,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{convert::Infallible, net::IpAddr, sync::Arc, time::Duration};
 
 use overlay_api::{
     ApiError, ErrorKind, refusals,
@@ -37,7 +33,8 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
-pub(crate) use self::standby::stand_by;
+pub(crate) use self::other_agent::yield_to_other_agent;
+pub(super) use self::standing::Standing;
 use self::{
     copier::{Copier, Turn},
     joining::Waited,
@@ -78,7 +75,7 @@ pub(super) async fn create_network(
     invitations: &mpsc::UnboundedSender<Invited>,
 ) -> Result<(), ApiError> {
     if let Some(invitation) = Invitation::read(&call.options()) {
-        driver.is_invited.store(true, Ordering::Relaxed);
+        driver.standing.note_invitation();
         return Err(invitation.answer(invitations).await);
     }
     let waited = joining::wait(driver, &call.id, joining::WHILE_PREPARING).await;
@@ -86,7 +83,7 @@ pub(super) async fn create_network(
     if waited != Waited::Joining {
         waited.or_refuse(driver)?;
     }
-    if driver.is_connected.load(Ordering::Relaxed) {
+    if driver.connection.is_up() {
         failed_starts::wait(&driver.agent.settings.docker.engine, &call.id).await;
     }
     driver.save_network(call)
@@ -104,7 +101,7 @@ pub(super) async fn wait_for_network(
             changes.next().await;
         }
     };
-    driver.network_deadlines.wait(id, exists).await;
+    driver.patience.for_network(id, exists).await;
     driver.network(name)
 }
 

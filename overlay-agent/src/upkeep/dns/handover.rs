@@ -8,7 +8,7 @@ use overlay_model::{NamespaceId, chain};
 use tracing::{debug, warn};
 
 use crate::{
-    host_network::{docker_bridges, socket_lists, store},
+    host_network::{descriptors, docker_bridges, socket_lists},
     shared::Shared,
 };
 
@@ -54,7 +54,7 @@ impl Drop for RestartGuard<'_> {
     fn drop(&mut self) {
         let endpoints = self.0.directory().list();
         let mut dockers = endpoints.iter().filter(|it| it.is_dockers);
-        if !store::exists()
+        if !descriptors::exists()
             && dockers.any(|it| must_wait(self.0, it.namespace) == Some(true))
             && let Err(error) = await_dns_server(&self.0.pins, RESTART_TIME_S)
         {

@@ -8,7 +8,7 @@ use std::{
 
 use overlay_dns::Sockets;
 
-use crate::host_network::{STORED_DNS_NAMESPACE, store};
+use crate::host_network::{STORED_DNS_NAMESPACE, descriptors};
 
 /// Where a UDP and a TCP socket listen.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ impl Listener {
     }
 
     pub(super) fn stored(self) -> io::Result<Option<Sockets>> {
-        let [udp, tcp] = self.names().map(|name| store::get(&name));
+        let [udp, tcp] = self.names().map(|name| descriptors::get(&name));
         let both = udp?.map(UdpSocket::from).zip(tcp?.map(TcpListener::from));
         if both.is_none() {
             // A single one would occupy its port.
@@ -43,13 +43,13 @@ impl Listener {
     pub(super) fn is_stored(self) -> bool {
         self.names()
             .iter()
-            .all(|name| matches!(store::get(name), Ok(Some(_))))
+            .all(|name| matches!(descriptors::get(name), Ok(Some(_))))
     }
 
     pub(super) fn store(self, sockets: &Sockets) -> io::Result<()> {
         let [udp, tcp] = self.names();
-        store::put(&udp, &sockets.0)?;
-        store::put(&tcp, &sockets.1)
+        descriptors::put(&udp, &sockets.0)?;
+        descriptors::put(&tcp, &sockets.1)
     }
 
     pub(super) fn stored_or(
@@ -66,7 +66,7 @@ impl Listener {
 
     pub(super) fn close(self) {
         for name in self.names() {
-            store::remove(&name);
+            descriptors::remove(&name);
         }
     }
 }
@@ -75,5 +75,5 @@ impl Listener {
 pub(super) fn close_all_but(listeners: impl Iterator<Item = Listener>, has_namespace: bool) {
     let mut wanted: BTreeSet<String> = listeners.flat_map(Listener::names).collect();
     wanted.extend(has_namespace.then(|| STORED_DNS_NAMESPACE.to_owned()));
-    store::retain(|name| wanted.contains(name));
+    descriptors::retain(|name| wanted.contains(name));
 }

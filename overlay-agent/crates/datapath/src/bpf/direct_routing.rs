@@ -44,7 +44,7 @@ impl DirectRoutes {
         Ok(Self {
             pins: pins.clone(),
             subnets: open(pins, map::DIRECT_SUBNET)?,
-            paths: open(pins, map::DIRECT_PATH)?,
+            paths: open(pins, map::DIRECT_ROUTE)?,
         })
     }
 
@@ -104,11 +104,11 @@ impl DirectRoutes {
     ) -> Result<(), Error> {
         let wanted: BTreeSet<PathKey> = wanted.into_iter().map(DirectRoute::key).collect();
         let present: Result<BTreeSet<_>, _> = self.paths.keys().collect();
-        let present = present.map_err(failed("read", map::DIRECT_PATH))?;
+        let present = present.map_err(failed("read", map::DIRECT_ROUTE))?;
         present
             .difference(&wanted)
             .try_for_each(|key| self.paths.clear(key))
-            .map_err(failed("clear", map::DIRECT_PATH))
+            .map_err(failed("clear", map::DIRECT_ROUTE))
     }
 
     /// Adds a path with this nonce, unless it exists. Returns whether packets take it, and the frame of its next probe.
@@ -127,13 +127,13 @@ impl DirectRoutes {
         let path = match self
             .paths
             .lookup(&key)
-            .map_err(failed("read", map::DIRECT_PATH))?
+            .map_err(failed("read", map::DIRECT_ROUTE))?
         {
             Some(path) if (path.macs, path.ifindex) == (new.macs, ifindex) => path,
             Some(_) | None => {
                 self.paths
                     .write(&key, &new)
-                    .map_err(failed("write", map::DIRECT_PATH))?;
+                    .map_err(failed("write", map::DIRECT_ROUTE))?;
                 new
             }
         };

@@ -256,7 +256,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::new::<u32, u32>(map::TRIAL, MapType::PerCpuArray).declared(1),
         table_spec(Table::BridgePort).sized(endpoints),
         MapSpec::of::<LpmTrie<MapData, BlockKey, Subnet>>(map::DIRECT_SUBNET),
-        MapSpec::new::<PathKey, Path>(map::DIRECT_PATH, MapType::Hash),
+        MapSpec::new::<PathKey, Path>(map::DIRECT_ROUTE, MapType::Hash),
         table_spec(Table::ReplyPath).sized(endpoints.saturating_mul(2)),
     ]
 }

@@ -12,11 +12,7 @@ mod seal;
 mod settings;
 mod store;
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::select_ok;
 use overlay_api::{
@@ -134,7 +130,7 @@ pub(in crate::docker) async fn run(
                 // Docker asks again if it has given up.
                 if !answer.is_closed() {
                     let accepted = membership.accept(&admission).await.map_err(ApiError::from);
-                    *driver.join_failure.lock() = accepted.as_ref().err().cloned();
+                    driver.standing.note_answer(accepted.as_ref().err());
                     drop(answer.send(accepted));
                 }
             }
@@ -210,9 +206,7 @@ impl Membership<'_> {
     async fn step(&mut self) -> Result<bool, Failure> {
         let engine = self.engine().await?;
         let own = engine.local_node().await?;
-        self.driver
-            .is_manager
-            .store(own.is_manager, Ordering::Relaxed);
+        self.driver.standing.note_role(own.is_manager);
         if own.is_inactive || own.id.is_some() && !own.is_manager {
             stored_key::set(&self.driver.agent.settings.run_dir, None);
         }
@@ -228,7 +222,7 @@ impl Membership<'_> {
                 find_managers(&access, &own).await;
             }
             Err(_) if !self.driver.agent.is_resuming() => {
-                let failure = self.driver.join_failure.lock().clone();
+                let failure = self.driver.standing.failure();
                 self.problems.push(match failure {
                     Some(error) => Problem::failed("this node could not join", error).outage(),
                     None if joining::is_rejecting(self.driver) => Problem::new(
@@ -259,9 +253,7 @@ impl Membership<'_> {
             lifecycle.abandon().await?;
         }
         let Some(id) = &own.id else {
-            *self.driver.join_failure.lock() = None;
-            *self.driver.awaited_since.lock() = None;
-            self.driver.is_invited.store(false, Ordering::Relaxed);
+            self.driver.standing.leave_swarm();
             return Ok(None);
         };
         lifecycle.confirm(id).await;

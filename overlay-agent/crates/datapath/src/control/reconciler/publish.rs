@@ -16,7 +16,7 @@ use super::{
 pub(super) enum Holder {
     Agent,
     /// dockerd binds the ports of its routing mesh, whatever the driver. If it cannot, Docker 29.0 to 29.6 crash when they close a UDP port
-    /// (moby#53022), and Docker 29.8 does not publish the port.
+    /// (<https://github.com/moby/moby/issues/53022>), and Docker 29.8 does not publish the port.
     Docker,
 }
 

@@ -16,7 +16,10 @@ const REASON: &str = "this plugin cannot start its agent, because another agent 
                       `overlay-agent enable-plugin` to use that one";
 
 /// Returns at once if the plugin has the host for itself, otherwise on `cancel`.
-pub(crate) async fn stand_by(settings: &Settings, cancel: &CancellationToken) -> Result<()> {
+pub(crate) async fn yield_to_other_agent(
+    settings: &Settings,
+    cancel: &CancellationToken,
+) -> Result<()> {
     let socket = overlay_api::socket_path(&settings.run_dir);
     if !settings.docker.is_for_swarm || UnixStream::connect(&socket).await.is_err() {
         return Ok(());
@@ -77,7 +80,7 @@ mod tests {
             assert!(call(&driver, "CreateNetwork").await.contains(REASON));
             cancel.cancel();
         };
-        let (waited, ()) = tokio::join!(stand_by(&settings, &cancel), calling);
+        let (waited, ()) = tokio::join!(yield_to_other_agent(&settings, &cancel), calling);
 
         waited.unwrap();
     }
