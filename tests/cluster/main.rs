@@ -30,6 +30,7 @@ mod refusals;
 mod relocation;
 mod restarts;
 mod security_page;
+mod services;
 mod services_state;
 mod soak;
 mod tasks;

@@ -9,10 +9,13 @@ use std::{env, time::Duration};
 use overlay_tests::{
     Binaries,
     debian::{
-        Booted, DOCKER_TREE,
+        Booted,
         docker::{self, IMAGE, ImageStore},
     },
 };
+
+/// The environment variable with the files of the hosts.
+const TREE: &str = "OVERLAY_FIREWALLS_TREE";
 
 const HOST: usize = 0;
 const CLIENT: usize = 1;
@@ -31,8 +34,8 @@ impl Scene {
     /// Starts the firewall between the agent and Docker.
     fn new(firewall: &str) -> Self {
         let image = env::var_os("OVERLAY_IMAGE").expect("an image").into();
-        let files = docker::files(image, Some(Binaries::find().expect("programs")));
-        let scene = Self(Booted::for_test(DOCKER_TREE, &["a", "x"], &files).expect("hosts"));
+        let files = docker::files(image, Some(Binaries::packaged().expect("programs")));
+        let scene = Self(Booted::for_test(TREE, &["a", "x"], &files).expect("hosts"));
         scene.0.start_agents().expect("agents");
         let server = "import socket\ns = socket.create_server(('', 80))\nwhile True: \
             c = s.accept()[0]; c.recv(999); c.send(b'HTTP/1.0 200 OK\\r\\n\\r\\n'); c.close()";
@@ -155,8 +158,8 @@ fn firewalld_needs_no_rule_for_containers() {
 #[ignore = "`cargo xtask test firewalls` makes the hosts"]
 fn a_chain_that_docker_will_not_open_stays_closed_before_docker_starts() {
     let image = env::var_os("OVERLAY_IMAGE").expect("an image").into();
-    let files = docker::files(image, Some(Binaries::find().expect("programs")));
-    let scene = Scene(Booted::for_test(DOCKER_TREE, &["a", "x"], &files).expect("hosts"));
+    let files = docker::files(image, Some(Binaries::packaged().expect("programs")));
+    let scene = Scene(Booted::for_test(TREE, &["a", "x"], &files).expect("hosts"));
     scene.sh(r#"iptables -P FORWARD DROP; mkdir -p /etc/docker; echo '{"iptables": false}' >/etc/docker/daemon.json"#);
 
     scene.0.start_agents().expect("agents");

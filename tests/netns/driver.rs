@@ -1,5 +1,5 @@
 //! The XDP program in the driver of the underlay device: attached according to the configuration, restored after its
-//! loss, and removed. `tests/services` tests what it does.
+//! loss, and removed. `tests/cluster/services` tests what it does.
 
 use std::{fs, time::Duration};
 

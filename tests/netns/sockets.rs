@@ -1,4 +1,4 @@
-//! eBPF programs at sockets: attached, restored after their loss, switched off and removed. `tests/services` tests
+//! eBPF programs at sockets: attached, restored after their loss, switched off and removed. `tests/cluster/services` tests
 //! what they do.
 
 use std::fs;

@@ -49,7 +49,7 @@ pub use interrupt::eventually;
 pub use kernel_vxlan::KernelHost;
 pub use namespace::Namespace;
 pub use nginx::Nginx;
-pub use prerequisite::require;
+pub use prerequisite::{blame_docker, require};
 pub use process::words;
 pub use service::Service;
 pub use session::Session;

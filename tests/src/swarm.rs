@@ -53,7 +53,8 @@ impl Swarm {
         Self::apart_in(Session::for_test()?, wiring, names, &Binaries::find()?, "")
     }
 
-    fn apart_in(
+    /// [`Swarm::apart_on`] with given programs and further lines of configuration, in a given session.
+    pub fn apart_in(
         session: Session,
         wiring: Wiring,
         names: &[&str],

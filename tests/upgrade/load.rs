@@ -154,7 +154,7 @@ fn replace_under_load(swarm: &mut Swarm, what: &str, binaries: &Binaries, lines:
 pub(crate) fn keeps_connections(trial: Trial, lines: &str) {
     setrlimit(Resource::RLIMIT_NOFILE, FILES, FILES).expect("room for all connections");
     let former = Binaries::former().expect("the earlier release");
-    let present = Binaries::find().expect("this release");
+    let present = Binaries::packaged().expect("this release");
     let session = Session::for_test().expect("a session");
     // Plain veth pairs carry more new connections in the time that a replacement takes.
     let wiring = Wiring::default().at_full_speed();

@@ -140,7 +140,7 @@ fn replace_all(swarm: &mut Swarm, guests: &Guests, round: &str, binaries: &Binar
 #[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
 fn a_swarm_is_upgraded_node_by_node_and_goes_back_and_loses_nothing() {
     let former = Binaries::former().expect("the earlier release");
-    let present = Binaries::find().expect("this release");
+    let present = Binaries::packaged().expect("this release");
     let session = Session::for_test().expect("a session");
     let mut swarm = Swarm::in_session(session, Wiring::default(), &NAMES, MANAGERS, &former)
         .expect("a swarm of the earlier release");
@@ -161,7 +161,10 @@ fn a_swarm_is_upgraded_node_by_node_and_goes_back_and_loses_nothing() {
 #[test]
 #[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
 fn a_worker_learns_what_its_earlier_release_has_ignored() {
-    let mut swarm = Swarm::start(&["a", "w"], 1).expect("a swarm");
+    let session = Session::for_test().expect("a session");
+    let present = Binaries::packaged().expect("this release");
+    let mut swarm =
+        Swarm::in_session(session, Wiring::default(), &["a", "w"], 1, &present).expect("a swarm");
     swarm.network("blue", &[]).expect("a network");
     let restricted = ["--network=blue", "--publish=8080:80,from=203.0.113.0/24"];
     Service::create(&swarm, "web", &restricted).expect("a service");
@@ -184,7 +187,7 @@ fn a_worker_learns_what_its_earlier_release_has_ignored() {
     }
     swarm
         .host_mut(1)
-        .restart_with(&Binaries::find().expect("this release"))
+        .restart_with(&Binaries::packaged().expect("this release"))
         .expect("it starts");
 
     eventually(AGREED, "is closed", || {
@@ -197,7 +200,7 @@ fn a_worker_learns_what_its_earlier_release_has_ignored() {
 #[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
 fn nodes_of_the_earlier_release_join_a_swarm_of_this_one() {
     let former = Binaries::former().expect("the earlier release");
-    let mut swarm = Swarm::apart(&NAMES).expect("hosts");
+    let mut swarm = apart(&NAMES);
     swarm.init(0).expect("a swarm");
     for place in 1..NAMES.len() {
         swarm
@@ -245,7 +248,7 @@ fn nodes_of_the_earlier_release_join_a_swarm_of_this_one() {
 #[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
 fn rules_and_a_node_that_cannot_enforce_them_exclude_each_other() {
     let former = Binaries::former().expect("the earlier release");
-    let mut swarm = Swarm::apart(&["a", "w", "late"]).expect("hosts");
+    let mut swarm = apart(&["a", "w", "late"]);
     for place in [1, 2] {
         swarm
             .host_mut(place)
@@ -282,7 +285,7 @@ fn rules_and_a_node_that_cannot_enforce_them_exclude_each_other() {
 
     swarm
         .host_mut(1)
-        .restart_with(&Binaries::find().expect("this release"))
+        .restart_with(&Binaries::packaged().expect("this release"))
         .expect("it starts");
     swarm.await_members(2).expect("members");
     swarm.network("closed", &rules).expect("a network");
@@ -291,4 +294,11 @@ fn rules_and_a_node_that_cannot_enforce_them_exclude_each_other() {
         format!("{refused:#}").contains("cannot enforce them"),
         "{refused:#}"
     );
+}
+
+/// Hosts with this release, without a cluster.
+fn apart(names: &[&str]) -> Swarm {
+    let session = Session::for_test().expect("a session");
+    let present = Binaries::packaged().expect("this release");
+    Swarm::apart_in(session, Wiring::default(), names, &present, "").expect("hosts")
 }

@@ -111,7 +111,7 @@ fn documentation() -> Result<()> {
 }
 
 /// Checks licences and sources according to deny.toml.
-pub(crate) fn dependencies(install: Install) -> Result<()> {
+fn dependencies(install: Install) -> Result<()> {
     if cargo_deny().is_none() && install == Install::Allowed {
         build::install_tool("cargo-deny", "0.19.0", |_cargo| {})?;
     }

@@ -73,9 +73,9 @@ pub(crate) fn docker_programs(word: &str) -> Result<PathBuf, &'static str> {
     folder.ok_or("the folder has no file named dockerd")
 }
 
-/// A copy of a host's directory, with the programs of a folder in place of its own.
-pub(crate) fn with_programs(tree: &Path, programs: &Path) -> Result<PathBuf> {
-    let copy = workspace::target_dir("debian").join("other-docker");
+/// A copy of a host's directory under this name, with the programs of a folder in place of its own.
+pub(crate) fn with_programs(tree: &Path, programs: &Path, name: &str) -> Result<PathBuf> {
+    let copy = workspace::target_dir("debian").join(name);
     files::remove_directory(&copy)?;
     let mut command = Command::new("cp");
     command.args(["--archive", "--link"]).args([tree, &copy]);

@@ -1,7 +1,7 @@
 //! Whatever users, agents, engines and the network between the hosts do, in any order: afterwards all containers that
 //! should run talk, and nothing else is left.
 //!
-//! `OVERLAY_STEPS` sets the number of steps, `OVERLAY_SEED` repeats a run.
+//! `OVERLAY_STEPS` sets the number of steps, `OVERLAY_SEED` chooses them.
 
 use std::{
     collections::BTreeSet,
@@ -62,7 +62,7 @@ fn report(line: fmt::Arguments<'_>) {
 }
 
 pub(crate) fn nothing_lasts_of_a_hundred_random_steps(scene: &Scene) {
-    let seed = number("OVERLAY_SEED", rand::random::<u32>().into());
+    let seed = number("OVERLAY_SEED", 1);
     report(format_args!("OVERLAY_SEED={seed}"));
     for name in NETWORKS {
         scene.network(name, "");

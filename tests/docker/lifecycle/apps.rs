@@ -136,7 +136,7 @@ impl Apps<'_> {
 #[test]
 #[ignore = "`cargo xtask test apps` makes the hosts"]
 fn files_for_dockers_driver_work_unchanged() {
-    let scene = Scene::boot(&NAMES[..=B]);
+    let scene = Scene::boot_from("OVERLAY_APPS_TREE", &NAMES[..=B]);
     std::fs::write(scene.0.shared("apps.sh"), PROGRAMS).expect("the script");
     for place in [A, B] {
         scene.sh(place, docker::INSTALL_PACKAGE);

@@ -109,6 +109,8 @@ fn the_stacks_run_in_dockers_swarm() {
 #[test]
 #[ignore = "`cargo xtask test package` makes the package"]
 fn traefik_serves_a_stack_and_sees_its_clients() {
+    let has_traefik = std::env::var_os("OVERLAY_TRAEFIK").is_some();
+    overlay_tests::require(has_traefik, "Traefik in OVERLAY_TRAEFIK, or micromamba");
     let scene = swarm_with_the_plugin();
     scene
         .0

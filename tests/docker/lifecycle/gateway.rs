@@ -8,7 +8,7 @@ use std::{
 };
 
 use overlay_tests::{
-    debian::OLD_DOCKER_TREE,
+    debian::{NEW_DOCKER_TREE, OLD_DOCKER_TREE},
     require,
     traffic::{RequestKind, Target},
 };
@@ -535,7 +535,10 @@ fn a_failed_agent_leaves_the_port_of_a_removed_container_to_docker() {
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn containers_of_dockers_nftables_backend_reach_our_ports() {
-    let scene = Scene::boot(&NAMES[..=A]);
+    let scene = match std::env::var_os(NEW_DOCKER_TREE) {
+        Some(_) => Scene::boot_from(NEW_DOCKER_TREE, &NAMES[..=A]),
+        None => Scene::boot(&NAMES[..=A]),
+    };
     scene.require_docker(29);
     scene.sh(
         A,

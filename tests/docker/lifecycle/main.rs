@@ -277,14 +277,28 @@ fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
     scene.port(C, 8080).await_answer(AGREED).expect("an answer");
 }
 
-/// The plugin has the agent inside. `cargo xtask test package` gives it that of an earlier release.
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn a_swarm_that_was_formed_by_hand_moves_from_the_plugin_to_the_package_and_follows_docker() {
+    let programs = Binaries::packaged().expect("programs");
+    move_from_plugin("OVERLAY_PLUGIN", programs, a_ban_holds);
+}
+
+mod earlier_plugin {
+    use super::{Binaries, move_from_plugin};
+
+    #[test]
+    #[ignore = "`cargo xtask test package` makes the earlier release"]
+    fn a_swarm_moves_from_it_to_the_package_and_follows_docker() {
+        let programs = Binaries::former().expect("the earlier release");
+        move_from_plugin("OVERLAY_FORMER_PLUGIN", programs, |_| {});
+    }
+}
+
+/// The plugin has the agent inside, and `variable` names it. `check` runs before the move.
+fn move_from_plugin(variable: &str, programs: Binaries, check: fn(&Scene)) {
     let scene = Scene::boot(&NAMES[..=B]);
-    let programs = Binaries::former().or_else(|_unset| Binaries::find());
-    let cli = programs.expect("programs").cli;
-    for (path, name) in [(cli, "overlay"), (named("OVERLAY_PLUGIN"), "plugin")] {
+    for (path, name) in [(programs.cli, "overlay"), (named(variable), "plugin")] {
         scene.0.share(&path, name).expect("a copy");
     }
     for place in [A, B] {
@@ -301,9 +315,7 @@ fn a_swarm_that_was_formed_by_hand_moves_from_the_plugin_to_the_package_and_foll
     scene.await_success(A, "overlay service ls | grep 2/2");
     scene.port(B, 8080).await_answer(AGREED).expect("an answer");
     let nodes = scene.sh(A, "overlay node ls --quiet");
-    if Binaries::former().is_err() {
-        a_ban_holds(&scene);
-    }
+    check(&scene);
 
     let load = scene.port(B, 8080).load(CLIENTS, INTERVAL);
     for place in [A, B] {

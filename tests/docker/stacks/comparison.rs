@@ -114,6 +114,10 @@ pub(crate) fn run(scene: &Scene, story: &Story, number: usize, lane: u16) -> Res
         comparison.containers.lock().clear();
         report = comparison.report();
     }
+    if report.faults.is_empty() && !report.of_docker.is_empty() {
+        let story = story.describe(&comparison.variants[0]);
+        overlay_tests::blame_docker(&format!("{}\n{story}", report.of_docker.join("\n")));
+    }
     let lines = [report.faults, report.of_docker].concat();
     ensure!(
         lines.is_empty(),

@@ -23,6 +23,7 @@ use crate::{
 pub const TREE: &str = "OVERLAY_TREE";
 pub const DOCKER_TREE: &str = "OVERLAY_DOCKER_TREE";
 pub const OLD_DOCKER_TREE: &str = "OVERLAY_OLD_DOCKER_TREE";
+pub const NEW_DOCKER_TREE: &str = "OVERLAY_NEW_DOCKER_TREE";
 
 /// How long agents may take to agree, on an emulated machine.
 const AGREED: Duration = Duration::from_mins(2);

@@ -18,7 +18,9 @@ use anyhow::{Context as _, Result, bail};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub use self::hosts::{Booted, DOCKER_TREE, Hosts, OLD_DOCKER_TREE, TREE, join_command};
+pub use self::hosts::{
+    Booted, DOCKER_TREE, Hosts, NEW_DOCKER_TREE, OLD_DOCKER_TREE, TREE, join_command,
+};
 use crate::{
     Machine, Namespace, Session, interrupt,
     process::{self, Daemon},

@@ -91,11 +91,6 @@ const PACKAGES: [&str; 6] = [
     "nftables",
 ];
 
-/// The agent and its command line: newly built, or those that `OVERLAY_BINARIES` names.
-fn build(tooling: &ToolOptions) -> Result<Binaries> {
-    build::prebuilt_or(tooling, build::agent)
-}
-
 /// Installs `packages`, builds the agent, and runs a benchmark that Ctrl-C can interrupt.
 fn with_agent(
     tooling: &ToolOptions,
@@ -103,6 +98,6 @@ fn with_agent(
     measure: impl FnOnce(&Binaries) -> Result<()>,
 ) -> Result<()> {
     packages::ensure(packages, tooling.install())?;
-    let binaries = build(tooling)?;
+    let binaries = build::packaged(tooling)?;
     interruption::interruptible(|| measure(&binaries))
 }

@@ -145,7 +145,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
     }
     let kernel = options.kernel.as_ref().filter(|_| !guest::is_inside());
     let needs_agent = kernel.is_some() || names.iter().any(|name| !name.is_peer());
-    let binaries = needs_agent.then(|| super::build(&options.tooling));
+    let binaries = needs_agent.then(|| crate::build::packaged(&options.tooling));
     let binaries = binaries.transpose()?;
     let has_engines = names.iter().any(|name| name.has_engines());
     let packed = binaries.as_ref().filter(|_| has_engines);

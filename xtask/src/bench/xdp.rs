@@ -53,7 +53,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
         packages::ensure(&PACKAGES, options.tooling.install())?;
         return guest::repeat(
             (&options.kernel, false),
-            &super::build(&options.tooling)?,
+            &crate::build::packaged(&options.tooling)?,
             &[],
             None,
         );

@@ -6,12 +6,13 @@ mod ebpf;
 mod linker;
 mod musl;
 mod stack;
+mod symbols;
 mod tool;
 
 use anyhow::Result;
 
 pub(crate) use self::{
-    agent::{agent, debug, helper, prebuilt_or, with_tests},
+    agent::{agent, debug, helper, packaged, prebuilt_or, with_tests},
     ebpf::{check_ebpf, compare_ebpf, ebpf, lint_ebpf, logging_ebpf, make_ebpf, verify_ebpf},
     musl::Musl,
     tool::install_tool,

@@ -1,5 +1,5 @@
-//! Builds statically linked programs for either architecture. Rust's standard library for musl is that of rustup's target, if
-//! that is installed. Debian has none, so cargo otherwise builds it, with Debian's C libraries.
+//! Builds statically linked programs for either architecture. Cargo also builds Rust's standard library for them, with
+//! Debian's C libraries.
 
 use std::{
     path::{Path, PathBuf},
@@ -12,6 +12,7 @@ use overlay_tests::Binaries;
 use super::{
     ToolOptions,
     compiler::{Compiler, Purpose, compiler},
+    symbols,
 };
 use crate::{
     architecture::Architecture, archive::Archive, files, packages::Install, process, workspace,
@@ -25,12 +26,28 @@ const MUSL: &str = "musl-dev";
 /// Panics need an unwinder, and that of GCC works only with glibc.
 const UNWINDER: &str = "libunwind-14-dev";
 
+/// Options of rustc that save a third of the build's CPU time, and half of its memory.
+const FLAGS: [&str; 5] = [
+    // rustc only does this from opt-level 2 on. Otherwise LLVM gets every small generic function, and inlines it there.
+    "-Zinline-mir",
+    // Crates with opt-level 3 would compile their own copies of the generic functions that their dependencies have.
+    "-Zshare-generics",
+    // With unstable options, the default is v0, whose names spell out every type argument.
+    "-Zunstable-options",
+    "-Csymbol-mangling-version=legacy",
+    // LLVM's GlobalsAA visits all functions of a unit for each one that is deleted.
+    "-Cllvm-args=-enable-global-analyses=false",
+];
+
+/// The first two are the default. The last replaces the sorting algorithms by small ones: each type that is collected into a
+/// `BTreeMap` has a copy of them.
+const LIBRARY_FEATURES: &str = "backtrace,panic-unwind,optimize_for_size";
+
 /// The compiler and the libraries for one architecture.
 #[derive(Debug)]
 pub(crate) struct Musl {
     architecture: Architecture,
-    /// The compiler that builds the standard library. `None` if the default one has it for the target.
-    compiler: Option<Compiler>,
+    compiler: Compiler,
     /// The unpacked packages.
     root: PathBuf,
     is_offline: bool,
@@ -48,20 +65,9 @@ impl Musl {
         );
         let _lock = workspace::lock(DIRECTORY)?;
         files::make_once(&root, |fresh| unpack(architecture, fresh))?;
-        let compiler = if has_target(architecture) {
-            None
-        } else {
-            let found = compiler(Purpose::Musl, tooling.install());
-            Some(found.with_context(|| {
-                format!(
-                    "Rust lacks the target: run `rustup target add {}`",
-                    target(architecture)
-                )
-            })?)
-        };
         Ok(Self {
             architecture,
-            compiler,
+            compiler: compiler(Purpose::Musl, tooling.install())?,
             root,
             is_offline: tooling.offline,
         })
@@ -69,14 +75,27 @@ impl Musl {
 
     /// Builds the agent and the command line; the eBPF object must exist.
     pub(crate) fn agent(&self) -> Result<Binaries> {
+        let built = self.build("overlay-agent")?;
+        let (linked, programs) = (Binaries::within(&built)?, built.with_file_name("programs"));
+        for program in [linked.agent, linked.cli] {
+            symbols::shorten(
+                &program,
+                &programs.join(program.file_name().unwrap_or_default()),
+            )?;
+        }
+        Binaries::within(&programs)
+    }
+
+    /// Builds the programs of a package, and returns their directory.
+    pub(super) fn build(&self, package: &str) -> Result<PathBuf> {
         let mut cargo = self.cargo("build")?;
         cargo
-            .args(["--release", "--locked", "--package=overlay-agent"])
+            .args(["--release", "--locked", "--package", package])
             .env("CARGO_PROFILE_RELEASE_STRIP", "debuginfo");
-        let title = format!("building static binaries for {}", self.architecture);
+        let title = format!("building {package} statically for {}", self.architecture);
         process::run(&title, cargo)?;
         let built = workspace::target_dir(DIRECTORY).join(target(self.architecture));
-        Binaries::within(&built.join("release"))
+        Ok(built.join("release"))
     }
 
     /// `cargo VERB` for static programs.
@@ -88,16 +107,12 @@ impl Musl {
         let of_gcc = start.parent().context("could not find GCC's libraries")?;
         let libraries = of_musl(self.architecture, &self.root, "lib");
         let mut flags = vec![format!("-Clinker={}", compiler.display())];
-        let mut cargo = self
-            .compiler
-            .as_ref()
-            .map_or_else(workspace::cargo, Compiler::cargo);
-        cargo.arg(verb);
-        if self.compiler.is_some() {
-            flags.extend([&libraries, of_gcc].map(|it| format!("-Lnative={}", it.display())));
-            cargo.arg("-Zbuild-std=std,panic_unwind");
-        }
+        flags.extend([&libraries, of_gcc].map(|it| format!("-Lnative={}", it.display())));
+        flags.extend(FLAGS.map(str::to_owned));
+        let mut cargo = self.compiler.cargo();
         cargo
+            .args([verb, "-Zbuild-std=std,panic_unwind"])
+            .arg(format!("-Zbuild-std-features={LIBRARY_FEATURES}"))
             .args(["--target", &target])
             .args(self.is_offline.then_some("--offline"))
             .arg("--target-dir")
@@ -121,16 +136,6 @@ impl Musl {
 /// Rust's name.
 fn target(architecture: Architecture) -> String {
     format!("{}-unknown-linux-musl", architecture.cpu())
-}
-
-fn has_target(architecture: Architecture) -> bool {
-    let mut rustc = Command::new("rustc");
-    rustc.current_dir(workspace::root()).args([
-        "--print=target-libdir",
-        "--target",
-        &target(architecture),
-    ]);
-    process::output(rustc).is_ok_and(|directory| Path::new(directory.trim()).is_dir())
 }
 
 /// `part` is `lib` or `include`.

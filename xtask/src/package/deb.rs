@@ -8,7 +8,7 @@ use std::{
 use anyhow::Result;
 
 use super::{
-    Compression, SOURCES, date, fill_in,
+    Compression, SOURCES, XZ_LEVEL, date, fill_in,
     tree::{DOCUMENTATION, Tree},
 };
 use crate::{process, workspace};
@@ -42,11 +42,12 @@ pub(super) fn write(tree: &Tree, compression: Compression, directory: &Path) -> 
 
     let package = directory.join(tree.name() + ".deb");
     let compression = match compression {
-        Compression::None => "-Znone",
-        Compression::Xz => "-Zxz",
+        Compression::None => vec!["-Znone".to_owned()],
+        Compression::Xz => vec!["-Zxz".to_owned(), format!("-z{XZ_LEVEL}")],
     };
     let mut dpkg = Command::new("dpkg-deb");
-    dpkg.args(["--root-owner-group", compression, "--build"])
+    dpkg.args(compression)
+        .args(["--root-owner-group", "--build"])
         .arg(tree.root())
         .arg(&package);
     process::step("writing the Debian package", dpkg)?;

@@ -25,6 +25,9 @@ use crate::{
 /// Where the parts of the packages are in the repository.
 const SOURCES: &str = "overlay-agent/package";
 
+/// The level of xz. Its default, 6, takes four times as long for files that are a fifth smaller.
+const XZ_LEVEL: u8 = 2;
+
 /// The configuration of a host.
 const CONFIGURATION: &str = "etc/overlay/agent.yaml";
 
@@ -66,7 +69,7 @@ impl Programs {
 }
 
 /// The files that package managers install.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Packages {
     pub(crate) deb: PathBuf,
     pub(crate) rpm: PathBuf,
@@ -79,14 +82,40 @@ enum Compression {
     Xz,
 }
 
+/// All that users install.
+#[derive(Debug)]
+pub(crate) struct Release {
+    pub(crate) binaries: Binaries,
+    pub(crate) packages: Packages,
+    /// To unpack in `/`.
+    pub(crate) archive: PathBuf,
+    /// The directory of the managed plugin.
+    pub(crate) plugin: PathBuf,
+    plugin_archive: PathBuf,
+}
+
+impl Release {
+    pub(crate) fn build(architecture: Architecture, tooling: &ToolOptions) -> Result<Self> {
+        let programs = Programs::build(architecture, tooling)?;
+        let (packages, archive) = make(&programs, tooling)?;
+        let plugin = docker_plugin::of_static(&programs, tooling)?;
+        let name = archive.file_name().unwrap_or_default().to_string_lossy();
+        let plugin_archive = archive.with_file_name(name.replacen('_', "-plugin_", 1));
+        tar(&plugin, &["config.json", "rootfs"], &plugin_archive)?;
+        Ok(Self {
+            binaries: programs.binaries,
+            packages,
+            archive,
+            plugin,
+            plugin_archive,
+        })
+    }
+}
+
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let programs = Programs::build(options.architecture()?, &options.tooling)?;
-    let (Packages { deb, rpm }, archive) = make(&programs, &options.tooling)?;
-    let plugin = docker_plugin::of_static(&programs, &options.tooling)?;
-    let name = archive.file_name().unwrap_or_default().to_string_lossy();
-    let plugin_archive = archive.with_file_name(name.replacen('_', "-plugin_", 1));
-    tar(&plugin, &["config.json", "rootfs"], &plugin_archive)?;
-    for file in [deb, rpm, archive, plugin_archive] {
+    let release = Release::build(options.architecture()?, &options.tooling)?;
+    let Packages { deb, rpm } = release.packages;
+    for file in [deb, rpm, release.archive, release.plugin_archive] {
         let size = fs::metadata(&file)
             .with_context(|| format!("could not get the size of {}", file.display()))?
             .len();
@@ -97,7 +126,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 /// Makes both packages, and the archive to unpack in `/`.
-pub(crate) fn make(programs: &Programs, tooling: &ToolOptions) -> Result<(Packages, PathBuf)> {
+fn make(programs: &Programs, tooling: &ToolOptions) -> Result<(Packages, PathBuf)> {
     packages::ensure(&["xz-utils"], tooling.install())?;
     if !programs.architecture.is_this_machine() {
         packages::ensure(&["qemu-user"], tooling.install())?;
@@ -173,6 +202,7 @@ fn date(format: &str) -> Result<String> {
 fn tar(root: &Path, names: &[&str], archive: &Path) -> Result<()> {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--xz", "--sort=name", "--owner=0", "--group=0"])
+        .env("XZ_OPT", format!("-{XZ_LEVEL} --threads=0"))
         .arg("--file")
         .arg(archive)
         .arg("--directory")

@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::Result;
 
-use super::{Compression, SOURCES, date, fill_in, tree::Tree};
+use super::{Compression, SOURCES, XZ_LEVEL, date, fill_in, tree::Tree};
 use crate::{files, process, workspace};
 
 const SPEC: &str = "rpm/overlay.spec";
@@ -28,8 +28,8 @@ pub(super) fn write(tree: &Tree, compression: Compression, directory: &Path) -> 
     let cpu = tree.architecture().cpu();
     let name = format!("overlay-{}-1.{cpu}.rpm", tree.version());
     let payload = match compression {
-        Compression::None => "w0.ufdio",
-        Compression::Xz => "w6.xzdio",
+        Compression::None => "w0.ufdio".to_owned(),
+        Compression::Xz => format!("w{XZ_LEVEL}T0.xzdio"),
     };
     let mut rpmbuild = Command::new("rpmbuild");
     rpmbuild.args(["-bb", "--target", cpu]);

@@ -14,14 +14,10 @@ use overlay_tests::binaries;
 use super::{
     programs::{built, built_by, listed},
     record::Records,
-    suite::{Extent, Settings, Stacks, TOO_OLD},
+    suite::{Extent, MESH, Settings, Stacks, TOO_OLD},
 };
 use crate::{
-    architecture::Architecture,
-    build::{self, Musl},
-    files,
-    package::{self, Programs},
-    process, vm, workspace,
+    architecture::Architecture, build::Musl, files, package::Release, process, vm, workspace,
 };
 
 /// The test for a kernel that is too old.
@@ -38,7 +34,7 @@ const ONLY_ON: [(&str, &[&str]); 4] = [
 /// The test that writes the records.
 const RECORDING: &str = "the_verifier_stays_below_its_ceiling_and_keeps_all_branches";
 
-/// The tests of a full run, by parts of their names. Linux 6.1 has the oldest verifier and attaches by clsact, and
+/// The tests of the release gate, by parts of their names. Linux 6.1 has the oldest verifier and attaches by clsact, and
 /// 6.12 has netkit. What is the same on all kernels runs on one.
 const USUAL: [(&str, &[&str]); 2] = [
     (
@@ -63,7 +59,7 @@ const USUAL: [(&str, &[&str]); 2] = [
     ),
 ];
 
-/// The test of the test program `cluster` that sends packets through policies. Quick and full runs have it on 6.1.
+/// The test of the test program `cluster` that sends packets through policies. The quick run and the gate have it on 6.1.
 const POLICIES: &str = "agree_with_the_model";
 
 /// The quick run's other tests, on [`WITH_ESP`].
@@ -141,6 +137,12 @@ impl Machine {
         machine
     }
 
+    /// With one CPU, its clock counts instructions. So other tests can run beside it, and make nothing in it time out.
+    fn count_instructions(&mut self) {
+        self.options.push("--cpus=1".to_owned());
+        self.name.push_str("-one-cpu");
+    }
+
     fn guest(&self, name: &str, arguments: &[&str]) -> Result<Guest> {
         let xtask = env::current_exe().context("could not find the path of xtask")?;
         let mut command = vec![xtask.display().to_string(), "vm".to_owned()];
@@ -176,9 +178,7 @@ impl Machine {
 pub(super) fn every_kernel(kernel: &str, settings: &Settings<'_>) -> Result<Vec<Guest>> {
     let mut machine = Machine::new(kernel, TIMEOUT, built("vm")?);
     if settings.extent == Extent::Quick {
-        // Its clock is independent of this machine's speed.
-        machine.options.push("--cpus=1".to_owned());
-        machine.name.push_str("-one-cpu");
+        machine.count_instructions();
     }
     if settings.records {
         let directory = Records::directory();
@@ -223,7 +223,7 @@ pub(super) fn every_kernel(kernel: &str, settings: &Settings<'_>) -> Result<Vec<
 /// Tests of the programs of the Debian package for arm64.
 pub(super) fn arm64(kernel: &str, settings: &Settings<'_>) -> Result<Vec<Guest>> {
     let tooling = settings.tooling;
-    let (packages, _) = package::make(&Programs::build(Architecture::Arm64, tooling)?, tooling)?;
+    let packages = Release::build(Architecture::Arm64, tooling)?.packages;
     let unpacked = workspace::target_dir("package").join("arm64");
     files::remove_directory(&unpacked)?;
     let mut dpkg = Command::new("dpkg-deb");
@@ -269,7 +269,8 @@ pub(super) fn cards(kernel: &str, filter: Option<&str>) -> Result<Vec<Guest>> {
 
 /// Tests of the upgrade of encrypted networks.
 pub(super) fn upgrade(filter: Option<&str>) -> Result<Vec<Guest>> {
-    let machine = Machine::new(WITH_ESP, TIMEOUT, built("upgrade")?);
+    let mut machine = Machine::new(WITH_ESP, 2 * TIMEOUT, built("upgrade")?);
+    machine.count_instructions();
     machine.tests(&listed(&machine.program)?, &[ENCRYPTED], filter)
 }
 
@@ -289,21 +290,11 @@ pub(super) fn docker_swarm(kernel: &str, stacks: Stacks, filter: Option<&str>) -
 /// The tests in which dockerd runs its own routing mesh.
 ///
 /// Docker stops a task two seconds after it has withdrawn it. In real time, an emulated agent needs longer to follow. So the clock
-/// of this machine counts instructions, and its package has optimised programs.
+/// of this machine counts instructions, and a run with these tests builds the real package.
 pub(super) fn routing_mesh(settings: &Settings<'_>) -> Result<Vec<Guest>> {
     let mut machine = Machine::for_docker(WITH_ESP, 2 * TIMEOUT, built("lifecycle")?);
-    let (names, parts) = (listed(&machine.program)?, ["mesh::"]);
-    if machine.tests(&names, &parts, settings.filter)?.is_empty() {
-        return Ok(Vec::new());
-    }
-    let programs = build::prebuilt_or(settings.tooling, build::agent)?;
-    let packages =
-        package::of_programs("optimised", workspace::root(), &programs, settings.tooling)?;
-    machine.options.push("--cpus=1".to_owned());
-    machine
-        .variables
-        .push(variable("OVERLAY_PACKAGE", &packages.deb));
-    machine.tests(&names, &parts, settings.filter)
+    machine.count_instructions();
+    machine.tests(&listed(&machine.program)?, &[MESH], settings.filter)
 }
 
 fn variable(name: &str, value: &Path) -> String {

@@ -2,78 +2,41 @@
 
 mod guests;
 mod nextest;
+mod nightly;
 mod programs;
 mod quick;
 mod record;
 mod report;
+mod run;
+mod selection;
 mod suite;
+mod summary;
 mod traefik;
 mod upgrade;
 
-use std::{
-    collections::BTreeSet,
-    env,
-    path::PathBuf,
-    process::{Command, ExitCode},
-    time::UNIX_EPOCH,
-};
+use std::{path::PathBuf, process::ExitCode};
 
-use anyhow::{Context as _, Result, ensure};
-use overlay_tests::{binaries, debian::DOCKER_TREE, session};
+use anyhow::{Result, ensure};
 
 use self::{
-    record::Records,
-    suite::{Extent, Needs, Settings, Stacks, Suite},
+    suite::{Extent, Stacks, Suite},
+    summary::{Phase, Summary},
 };
-use crate::{
-    build::{self, ToolOptions},
-    check, debian, files,
-    packages::{self, Install},
-    privileges, process, workspace,
-};
+use crate::{build::ToolOptions, debian};
 
-/// Packages with programs that the tests call.
-const PACKAGES: [&str; 23] = [
-    "bind9-dnsutils",
-    "bpftool",
-    "conntrack",
-    "curl",
-    "cyclonedds-tools",
-    "dnsmasq-base",
-    "ethtool",
-    "iperf3",
-    "iproute2",
-    "iptables",
-    "iputils-ping",
-    "keepalived",
-    "musl-dev",
-    "nftables",
-    "nginx",
-    "procps",
-    "promtool",
-    "python3-minimal",
-    "socat",
-    "strace",
-    "tcpdump",
-    "wireguard-go",
-    "wireguard-tools",
-];
-
-/// The exit status of a run in which no test has failed, but some could not run.
-const INCOMPLETE: u8 = 3;
-
-/// The variable with proptest's seed, and its value in `.cargo/config.toml`.
-const SEED: (&str, &str) = ("PROPTEST_RNG_SEED", "1");
-
-#[derive(clap::Args)]
+#[derive(clap::Args, Clone)]
 pub(crate) struct Options {
     /// Test suite to run (default: the quick run, with all of unit and program, and a test of every feature)
     #[arg(value_enum)]
     which: Option<Which>,
 
-    /// The long run: licences, all of unit, program, netns, services and engines, and the usual tests of vm on Linux 6.1 and 6.12
+    /// The release gate: builds the packages, and runs all suites but arm64, cards and stacks. With a suite, only that phase of it
     #[arg(long, alias = "all", overrides_with = "full")]
     full: bool,
+
+    /// What the gate leaves out: generated days, new seeds, older releases and further kernels (many hours)
+    #[arg(long, conflicts_with_all = ["full", "kernel", "record", "from"])]
+    nightly: bool,
 
     /// For `vm`, `arm64` and `cards`: test only this kernel, such as `6.12` or `newest`. For `engines` and `stacks`: test only Docker's
     /// swarm, in a virtual machine with this kernel
@@ -107,13 +70,25 @@ pub(crate) struct Options {
 
 impl Options {
     fn extent(&self) -> Extent {
-        if self.which.is_some() {
+        if self.which.is_some() && !self.full {
             Extent::Suites
         } else if self.full || self.filter.is_some() {
             Extent::Full
         } else {
             Extent::Quick
         }
+    }
+
+    /// The name of a suite's phase, and the arguments that repeat it.
+    fn phase(&self, suite: Suite) -> (String, String) {
+        let name =
+            if matches!(suite, Suite::Upgrade | Suite::Package) && self.from != upgrade::LATEST {
+                format!("{suite} --from {}", self.from)
+            } else {
+                suite.to_string()
+            };
+        let arguments = format!("{name}{}", if self.full { " --full" } else { "" });
+        (name, arguments)
     }
 }
 
@@ -125,7 +100,7 @@ enum Which {
     Program,
     /// Agents on hosts in network namespaces
     Netns,
-    /// Services on hosts in network namespaces (slow)
+    /// Services on hosts in network namespaces
     Services,
     /// A rolling upgrade of a swarm from an earlier release
     Upgrade,
@@ -148,195 +123,46 @@ enum Which {
 }
 
 pub(crate) fn run(options: &Options) -> Result<ExitCode> {
-    let (mut suites, install) = (suites(options)?, options.tooling.install());
-    let mut not_run = Vec::new();
-    let privileged = privileges::check();
-    let is_privileged = privileged.is_ok();
-    match (privileged, options.which) {
-        (Ok(()), _) => {
-            packages::check(&PACKAGES, install)?;
-        }
-        (Err(error), None | Some(Which::Unit)) => {
-            eprintln!("warning: only unit tests will run: {error:#}");
-            not_run.push(format!("all tests that need root: {error:#}"));
-            suites = vec![Suite::Unit];
-        }
-        (Err(error), Some(_)) => return Err(error),
+    let mut summary = Summary::begin();
+    if options.nightly {
+        run_nightly(options, &mut summary)?;
+    } else {
+        run::run(options, suites(options)?, &[], &mut summary)?;
     }
-    let targets: BTreeSet<&str> = suites
-        .iter()
-        .flat_map(|suite| suite.targets())
-        .copied()
-        .collect();
-    let targets: Vec<&str> = targets.into_iter().collect();
-    let (built, fetched) = process::join(
-        || build(&suites, &targets, &options.tooling),
-        || {
-            let fetched = if is_privileged {
-                fetch(&suites, install, &mut not_run)?
-            } else {
-                suites.clone()
-            };
-            ensure!(!fetched.is_empty(), "could not run {}", not_run.join("\n"));
-            Ok((fetched, nextest::find(install)?))
-        },
+    ensure!(
+        summary.has_tests(),
+        "no test matches; check the suite and the filter"
     );
-    let (suites, program) = built.and(fetched)?;
-    if options.full && options.which.is_none() {
-        check::dependencies(install)?;
-    }
-
-    // A run clears the report and the list of guests of the one before.
-    let _lock = workspace::lock("nextest")?;
-    let settings = Settings {
-        filter: options.filter.as_deref(),
-        from: &options.from,
-        tooling: &options.tooling,
-        extent: options.extent(),
-        records: options.record,
-    };
-    files::remove_directory(&Records::directory())?;
-    let mut needs = Needs::default();
-    for suite in &suites {
-        let prepared = suite.prepare(&settings, &mut needs);
-        prepared.with_context(|| format!("could not prepare the suite {suite}"))?;
-    }
-    if let Some(programs) = &options.docker_programs {
-        let tree = needs
-            .files
-            .iter_mut()
-            .rfind(|(name, _)| *name == DOCKER_TREE);
-        let (_, tree) =
-            tree.context("--docker-programs needs a suite that runs Docker, such as engines")?;
-        *tree = debian::with_programs(tree, programs)?;
-    }
-    let mut command = nextest::command(
-        &program,
-        &targets,
-        &filterset(&suites, options, &needs.left_out),
-        is_privileged,
-    );
-    command
-        .envs(needs.files)
-        .envs([guests::write(&needs.guests)?]);
-    if options.full {
-        vary_seed(&mut command);
-    }
-
-    let report = nextest::run(command);
-    if is_privileged {
-        session::sweep()?;
-    }
-    let report = report?;
-    if options.record && report.failed() == 0 {
-        Records::update()?;
-    }
-    if !needs.left_out.is_empty() {
+    if options.extent() == Extent::Quick && !options.nightly {
         println!(
-            "left out, because they are not about the release {}: {}",
-            options.from,
-            needs.left_out.join(" ")
+            "left out: the upgrade, the real packages, and most tests of netns, services, engines and vm (add --full)"
         );
-    }
-    conclude(options, &report, &not_run)
-}
-
-/// Gives property tests a new seed, unless the user has chosen one.
-fn vary_seed(command: &mut Command) {
-    let (variable, usual) = SEED;
-    if env::var(variable).ok().is_none_or(|it| it == usual) {
-        let seed = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        println!("to repeat the property tests, set {variable}={seed}");
-        command.env(variable, seed.to_string());
-    }
-}
-
-fn conclude(options: &Options, report: &report::Report, not_run: &[String]) -> Result<ExitCode> {
-    let extent = options.extent();
-    println!(
-        "durations and output of all tests: {}",
-        workspace::relative(&nextest::junit())
-    );
-    println!("{report}");
-    if extent != Extent::Suites && options.filter.is_none() && not_run.is_empty() {
-        let missing = quick::FEATURES.iter().find(|part| !report.has(part));
-        ensure!(
-            missing.is_none(),
-            "BUG: {missing:?} of the quick run names no test"
-        );
-    }
-    if extent == Extent::Quick {
+    } else if options.full {
         println!(
-            "left out: services, and most tests of netns, engines and vm, such as netkit, SCTP, fuzzing, relocation, the managed plugin and changes of Docker's managers (add --full)"
+            "left out: generated days, new seeds, older releases and further kernels (use --nightly)"
         );
     }
-    if extent != Extent::Suites {
-        println!(
-            "left out: the rest of vm, and the suites upgrade, package, firewalls, apps, arm64, cards and stacks (name one)"
-        );
-    }
-    for part in not_run.iter().chain(report.not_run()) {
-        println!("could not run {part}");
-    }
-    let is_incomplete =
-        !not_run.is_empty() && options.which != Some(Which::Unit) || !report.not_run().is_empty();
-    Ok(match report.failed() {
-        0 if is_incomplete => INCOMPLETE.into(),
-        0 => ExitCode::SUCCESS,
-        _ => ExitCode::FAILURE,
-    })
+    print!("{summary}");
+    Ok(summary.status().into())
 }
 
-/// The tests of a run, in nextest's language. The list of the guests is filtered already.
-fn filterset(suites: &[Suite], options: &Options, left_out: &[&str]) -> String {
-    let tests: Vec<String> = suites
-        .iter()
-        .map(|suite| format!("({})", suite.tests()))
-        .collect();
-    let mut parts = vec![format!("({})", tests.join(" | "))];
-    parts.extend(left_out.iter().map(|part| format!("not test({part})")));
-    match &options.filter {
-        // `\u{…}` keeps every character a part of the name.
-        Some(filter) => parts.push(format!("test(~{})", filter.escape_unicode())),
-        None if options.extent() == Extent::Quick => {
-            let features = quick::FEATURES.join(") | test(");
-            parts.push(format!(
-                "(kind(lib) | kind(bin) | binary(=program) | test({features}))"
-            ));
-        }
-        None => {}
-    }
-    format!("({}) | binary_id(/::guests$/)", parts.join(" & "))
-}
-
-/// Builds what the suites run, so that nothing is built beside the tests.
-fn build(suites: &[Suite], targets: &[&str], tooling: &ToolOptions) -> Result<()> {
-    build::ebpf(tooling)?;
-    // The tests use the agent that the environment names, if any.
-    if suites.iter().any(|suite| suite.needs_agent()) && env::var_os(binaries::VARIABLE).is_none() {
-        // One command for all keeps both processors busy. Only `--tests` builds the tests of libraries.
-        return build::with_tests(if targets.contains(&"--lib") {
-            &["--tests"]
-        } else {
-            targets
-        });
-    }
-    let mut cargo = workspace::cargo_for_all("test");
-    cargo.arg("--no-run").args(targets);
-    process::run("building the tests", cargo)
-}
-
-/// Gets the programs, Debian systems and kernels that the suites need. Returns the suites that can run, and notes the others.
-fn fetch(suites: &[Suite], install: Install, not_run: &mut Vec<String>) -> Result<Vec<Suite>> {
-    packages::ensure(&PACKAGES, install)?;
-    let mut fetched = Vec::new();
-    for &suite in suites {
-        match suite.fetch(install) {
-            Ok(()) => fetched.push(suite),
-            Err(error) => not_run.push(format!("the suite {suite}: {error:#}")),
+/// A run that cannot be prepared does not keep the later ones from running.
+fn run_nightly(options: &Options, summary: &mut Summary) -> Result<()> {
+    let seeds = nightly::new_seeds();
+    for options in nightly::runs(options) {
+        let suites = suites(&options)?;
+        if let Err(error) = run::run(&options, suites.clone(), &seeds, summary) {
+            eprintln!("error: {error:#}");
+            for suite in suites {
+                let (name, arguments) = options.phase(suite);
+                summary.add(Phase::failed(name, arguments));
+            }
         }
     }
-    Ok(fetched)
+    for (variable, seed) in seeds {
+        println!("to repeat a generated test, set {variable}={seed}");
+    }
+    Ok(())
 }
 
 fn suites(options: &Options) -> Result<Vec<Suite>> {
@@ -376,12 +202,21 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
         }],
         Some(Which::Vm) => match options.kernel {
             Some(kernel) => vms(&[kernel]),
+            None if options.full => vms(&suite::DEFAULT_KERNELS),
             None => vms(&suite::KERNELS),
         },
         None => {
             let engines = Suite::Engines(options.docker);
             let mut suites = vec![Suite::Unit, Suite::Program, engines, Suite::Netns];
             suites.extend((options.extent() == Extent::Full).then_some(Suite::Services));
+            if options.full {
+                suites.extend([
+                    Suite::Upgrade,
+                    Suite::Package,
+                    Suite::Firewalls,
+                    Suite::Apps,
+                ]);
+            }
             suites.extend(vms(&suite::DEFAULT_KERNELS));
             suites
         }

@@ -56,7 +56,7 @@ pub(super) fn command(
     nextest
         .args(["nextest", "run", "--workspace", "--cargo-quiet"])
         .args(targets)
-        .args(["--filterset", filterset]);
+        .args(["--no-tests=pass", "--filterset", filterset]);
     if is_privileged {
         let runner = format!(
             "CARGO_TARGET_{}_UNKNOWN_LINUX_GNU_RUNNER",
@@ -90,7 +90,7 @@ pub(super) fn run(mut nextest: Command) -> Result<Report> {
     let report = Report::parse(&files::read(&junit())?)
         .with_context(|| format!("could not parse {}", junit().display()))?;
     ensure!(
-        status.success() || report.failed() > 0 || !report.not_run().is_empty(),
+        status.success() || !report.is_success(),
         "cargo-nextest failed ({status})"
     );
     Ok(report)

@@ -1,13 +1,13 @@
-//! The end of a run's output, made from nextest's report in the format of `JUnit`.
+//! The outcome of each test of a run, from nextest's report in the format of `JUnit`.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::{collections::BTreeSet, fmt, ops::Range, time::Duration};
 
 use anyhow::{Context as _, Result};
-use overlay_tests::prerequisite::MISSING;
+use overlay_tests::prerequisite::{DOCKERS_FAULT, MISSING};
 use roxmltree::{Document, Node};
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+
+use super::selection::UNIT;
 
 /// Begins the lines in a test's output that are shown although it has passed.
 const NOTE: &str = "note: ";
@@ -17,106 +17,128 @@ const EXCERPT: (usize, usize) = (4, 500);
 
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// The number of tests and the sum of their seconds, by test program. The crates' own tests count as `unit`.
-    programs: BTreeMap<String, (usize, f64)>,
-    names: Vec<String>,
+    pub(super) tests: Vec<Test>,
     notes: BTreeSet<String>,
-    /// The full name of each test that has failed, how, and the beginning of its message.
-    failures: Vec<String>,
-    /// The full name of each test that lacks its prerequisite, and what that is.
-    not_run: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(super) struct Test {
+    /// The test program. The crates' own tests count as [`UNIT`].
+    pub(super) program: String,
+    pub(super) name: String,
+    /// Since the beginning of the run.
+    pub(super) time: Range<Duration>,
+    pub(super) verdict: Verdict,
+}
+
+#[derive(Debug, Eq, PartialEq)]
+pub(super) enum Verdict {
+    Passed,
+    /// How, and the beginning of the message.
+    Failed(String),
+    /// It lacks a prerequisite, or Docker's own driver has failed as its control.
+    NotRun(String),
 }
 
 impl Report {
     pub(super) fn parse(junit: &str) -> Result<Self> {
         let document = Document::parse(junit)?;
+        let began = timestamp(document.root_element())?;
         let mut report = Self::default();
         for test in document
             .descendants()
             .filter(|it| it.has_tag_name("testcase"))
         {
-            report.add(test)?;
+            report.add(test, began)?;
         }
         Ok(report)
     }
 
-    fn add(&mut self, test: Node<'_, '_>) -> Result<()> {
-        let attribute = |name| {
-            test.attribute(name)
-                .with_context(|| format!("a test has no {name}"))
+    fn add(&mut self, test: Node<'_, '_>, run_began: OffsetDateTime) -> Result<()> {
+        let binary = attribute(test, "classname")?;
+        let began = (timestamp(test)? - run_began).unsigned_abs();
+        let took = Duration::try_from_secs_f64(attribute(test, "time")?.parse()?)?;
+        let output = || {
+            let parts = test.children().filter_map(|it| it.text());
+            parts.flat_map(str::lines)
         };
-        let binary = attribute("classname")?;
-        let program = binary.strip_prefix("overlay-tests::").unwrap_or("unit");
-        let (count, seconds) = self.programs.entry(program.to_owned()).or_default();
-        self.names.push(attribute("name")?.to_owned());
-        *count += 1;
-        *seconds += attribute("time")?.parse::<f64>()?;
-        let output = test
-            .children()
-            .filter_map(|it| it.text())
-            .flat_map(str::lines);
-        let mut missing = output.filter_map(|line| line.trim_start().strip_prefix(MISSING));
-        if let Some(what) = missing.next().filter(|_| test.children().any(is_failure)) {
-            self.not_run
-                .push(format!("{binary} {}: it needs {what}", attribute("name")?));
-            return Ok(());
-        }
-        for part in test.children() {
-            match part.tag_name().name() {
-                _ if is_failure(part) => {
-                    let kind = part.attribute("type").unwrap_or("failure");
-                    let mut lines = vec![format!("{binary} {} ({kind})", attribute("name")?)];
-                    let message = part.text().unwrap_or_default().lines().take(EXCERPT.0);
-                    lines.extend(message.map(|line| line.chars().take(EXCERPT.1).collect()));
-                    self.failures.push(lines.join("\n    "));
-                }
-                "system-out" if !test.children().any(is_failure) => {
-                    let lines = part.text().unwrap_or_default().lines();
-                    let notes = lines.filter_map(|line| Some(line.split_once(NOTE)?.1));
-                    self.notes.extend(notes.map(str::to_owned));
-                }
-                _ => {}
+        let after = |marker| output().find_map(|line| line.trim_start().strip_prefix(marker));
+        let failure = test.children().find(|it| is_failure(*it));
+        let verdict = match (failure, after(MISSING), after(DOCKERS_FAULT)) {
+            (None, ..) => {
+                let notes = output().filter_map(|line| Some(line.split_once(NOTE)?.1));
+                self.notes.extend(notes.map(str::to_owned));
+                Verdict::Passed
             }
-        }
+            (Some(_), Some(what), _) => Verdict::NotRun(format!("it needs {what}")),
+            (Some(_), _, Some(how)) => Verdict::NotRun(format!("{DOCKERS_FAULT}{how}")),
+            (Some(failure), None, None) => Verdict::Failed(excerpt(failure)),
+        };
+        self.tests.push(Test {
+            program: binary
+                .strip_prefix("overlay-tests::")
+                .unwrap_or(UNIT)
+                .to_owned(),
+            name: attribute(test, "name")?.to_owned(),
+            time: began..began + took,
+            verdict,
+        });
         Ok(())
     }
 
     /// Whether a test has run whose name contains `part`.
     pub(super) fn has(&self, part: &str) -> bool {
-        self.names.iter().any(|name| name.contains(part))
+        self.tests.iter().any(|test| test.name.contains(part))
     }
 
-    pub(super) fn failed(&self) -> usize {
-        self.failures.len()
+    pub(super) fn is_success(&self) -> bool {
+        self.tests.iter().all(|it| it.verdict == Verdict::Passed)
     }
+}
 
-    pub(super) fn not_run(&self) -> &[String] {
-        &self.not_run
-    }
+fn attribute<'a>(node: Node<'a, '_>, name: &str) -> Result<&'a str> {
+    node.attribute(name)
+        .with_context(|| format!("a {} has no {name}", node.tag_name().name()))
+}
+
+fn timestamp(node: Node<'_, '_>) -> Result<OffsetDateTime> {
+    Ok(OffsetDateTime::parse(
+        attribute(node, "timestamp")?,
+        &Rfc3339,
+    )?)
 }
 
 fn is_failure(part: Node<'_, '_>) -> bool {
     part.has_tag_name("failure") || part.has_tag_name("error")
 }
 
+fn excerpt(failure: Node<'_, '_>) -> String {
+    let mut lines = vec![failure.attribute("type").unwrap_or("failure").to_owned()];
+    let message = failure.text().unwrap_or_default().lines().take(EXCERPT.0);
+    lines.extend(message.map(|line| line.chars().take(EXCERPT.1).collect()));
+    lines.join("\n    ")
+}
+
+/// The notes, and all tests that have not passed.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (program, (count, seconds)) in &self.programs {
-            writeln!(f, "{program:<14}{count:>5} tests{seconds:>7.0} s")?;
-        }
         for note in &self.notes {
             writeln!(f, "{NOTE}{note}")?;
         }
-        for failure in &self.failures {
-            writeln!(f, "failed: {failure}")?;
+        for Test {
+            program,
+            name,
+            verdict,
+            ..
+        } in &self.tests
+        {
+            match verdict {
+                Verdict::Passed => {}
+                Verdict::Failed(how) => writeln!(f, "failed: {program} {name}: {how}")?,
+                Verdict::NotRun(why) => writeln!(f, "could not run {program} {name}: {why}")?,
+            }
         }
-        let total: usize = self.programs.values().map(|(count, _)| count).sum();
-        let (failed, not_run) = (self.failed(), self.not_run.len());
-        let passed = total - failed - not_run;
-        write!(
-            f,
-            "{passed} passed, {failed} failed, {not_run} could not run"
-        )
+        Ok(())
     }
 }
 
@@ -125,21 +147,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_are_named_before_the_counts_and_notes_are_shown_once() {
-        let junit = r#"<testsuites>
+    fn notes_are_shown_once_and_each_other_verdict_has_its_reason() {
+        let junit = r#"<testsuites timestamp="2027-01-04T23:59:58.000+00:00">
             <testsuite name="overlay-dns">
-                <testcase name="a" classname="overlay-dns" time="0.6"><system-out>note: once</system-out></testcase>
-                <testcase name="b" classname="overlay-dns" time="0.7"><system-out>test b ... note: once
+                <testcase name="a" classname="overlay-dns" timestamp="2027-01-04T23:59:58.000+00:00" time="0.6">
+                    <system-out>note: once</system-out></testcase>
+                <testcase name="b" classname="overlay-dns" timestamp="2027-01-05T00:00:01.000+00:00" time="0.5">
+                    <system-out>test b ... note: once
 other</system-out></testcase>
             </testsuite>
             <testsuite name="overlay-tests::netns">
-                <testcase name="c::d" classname="overlay-tests::netns" time="240.1"><failure type="test failure">1
+                <testcase name="c::d" classname="overlay-tests::netns" timestamp="2027-01-05T00:00:01.000+00:00" time="240.1">
+                    <failure type="test failure">1
 2
 3
 4
 5</failure></testcase>
-                <testcase name="e" classname="overlay-tests::netns" time="0"><failure type="test failure">thread 'e' panicked
+                <testcase name="e" classname="overlay-tests::netns" timestamp="2027-01-05T00:00:01.000+00:00" time="0">
+                    <failure type="test failure">thread 'e' panicked
 missing prerequisite: Docker 29 or later</failure></testcase>
+                <testcase name="f" classname="overlay-tests::netns" timestamp="2027-01-05T00:00:01.000+00:00" time="9">
+                    <failure type="test failure">thread 'f' panicked
+Docker's own driver failed: no route</failure></testcase>
             </testsuite>
         </testsuites>"#;
 
@@ -147,15 +176,16 @@ missing prerequisite: Docker 29 or later</failure></testcase>
 
         assert_eq!(
             report.to_string(),
-            "netns             2 tests    240 s\n\
-             unit              2 tests      1 s\n\
-             note: once\n\
-             failed: overlay-tests::netns c::d (test failure)\n    1\n    2\n    3\n    4\n\
-             2 passed, 1 failed, 1 could not run"
+            "note: once\n\
+             failed: netns c::d: test failure\n    1\n    2\n    3\n    4\n\
+             could not run netns e: it needs Docker 29 or later\n\
+             could not run netns f: Docker's own driver failed: no route\n"
         );
+        let second = &report.tests[1];
+        assert_eq!(second.program, UNIT);
         assert_eq!(
-            report.not_run(),
-            ["overlay-tests::netns e: it needs Docker 29 or later"]
+            second.time,
+            Duration::from_secs(3)..Duration::from_millis(3500)
         );
     }
 }

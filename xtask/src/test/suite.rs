@@ -2,22 +2,22 @@
 
 use std::{env, fmt, path::PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use overlay_tests::{
     Binaries, binaries,
-    debian::{DOCKER_TREE, OLD_DOCKER_TREE, TREE},
+    debian::{DOCKER_TREE, NEW_DOCKER_TREE, OLD_DOCKER_TREE, TREE},
 };
 
 use super::{
     guests::{self, ENCRYPTED, Guest},
+    selection::{Selection, UNIT},
     traefik, upgrade,
 };
 use crate::{
-    architecture::Architecture,
     build::{self, ToolOptions},
     debian::{self, RootfsBuilder},
     docker_plugin,
-    package::{self, Programs},
+    package::{self, Packages, Release},
     packages::{self, Install},
     vm, workspace,
 };
@@ -33,6 +33,12 @@ pub(super) const TOO_OLD: &str = "5.10";
 
 /// The test of `cargo xtask build-ebpf --log`.
 const LOGGING: &str = "program_log::a_dropped_packet_and_a_passed_one_are_in_the_agents_log";
+
+/// The variable with a folder of the programs of Docker 29 or later, which Debian does not have.
+const NEW_DOCKER: &str = "OVERLAY_NEW_DOCKER";
+
+/// The tests in which dockerd runs its own routing mesh. They need a kernel with IPVS.
+pub(super) const MESH: &str = "mesh::";
 
 /// How much of its suites a run has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,10 +61,12 @@ pub(super) struct Settings<'a> {
     pub(super) extent: Extent,
     /// Records each kernel's treatment of the programs, instead of comparing it.
     pub(super) records: bool,
+    /// What users install, if the run has built it. Otherwise the tests with Docker get a package of the debug build.
+    pub(super) release: Option<&'a Release>,
 }
 
 /// A part of the tests of Docker's swarm.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Stacks {
     /// The few that every run has.
     Usual,
@@ -66,7 +74,7 @@ pub(super) enum Stacks {
     Many,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Suite {
     /// The tests beside the code.
     Unit,
@@ -104,7 +112,7 @@ pub(super) struct Needs {
     /// Environment variables that name files.
     pub(super) files: Vec<(&'static str, PathBuf)>,
     pub(super) guests: Vec<Guest>,
-    /// Parts of the names of tests that are about other releases than the one that an upgrade begins with.
+    /// Beginnings of the names of tests that are about other releases than the one that an upgrade begins with.
     pub(super) left_out: Vec<&'static str>,
 }
 
@@ -116,13 +124,27 @@ impl Suite {
         )
     }
 
+    /// Whether it tests the programs of the package, where a run has them.
+    pub(super) fn takes_release(self) -> bool {
+        matches!(
+            self,
+            Self::Upgrade
+                | Self::Package
+                | Self::Firewalls
+                | Self::Apps
+                | Self::Engines(_)
+                | Self::Stacks(_)
+                | Self::DockerSwarm(..)
+        )
+    }
+
     /// The options by which cargo builds its test programs.
     pub(super) fn targets(self) -> &'static [&'static str] {
         match self {
             Self::Unit => &["--lib", "--bin=xtask"],
             Self::Program => &["--test=program"],
             Self::Netns => &["--test=testbed", "--test=netns", "--test=cluster"],
-            Self::Services => &["--test=services"],
+            Self::Services => &["--test=cluster"],
             Self::Firewalls => &["--test=firewalls"],
             Self::Apps => &["--test=lifecycle"],
             Self::Upgrade => &["--test=upgrade", "--test=lifecycle", "--test=guests"],
@@ -142,26 +164,59 @@ impl Suite {
         }
     }
 
-    /// Its tests on this machine, as a filterset of nextest.
-    pub(super) fn tests(self) -> String {
+    /// Its tests on this machine.
+    pub(super) fn tests(self) -> Vec<Selection> {
+        const SERVICES: &[&str] = &["services::"];
+        const USUAL: &[&str] = &["usual::"];
         match self {
             // That one is the child process of another test.
-            Self::Unit => "kind(lib) + kind(bin) - test(killed::write_until_killed)".to_owned(),
-            Self::Program => "binary(=program)".to_owned(),
-            Self::Netns => "binary(=testbed) + binary(=netns) + binary(=cluster)".to_owned(),
-            Self::Services => "binary(=services)".to_owned(),
-            Self::Firewalls => "binary(=firewalls)".to_owned(),
-            Self::Apps => "binary(=lifecycle) & test(apps::)".to_owned(),
-            Self::Upgrade => format!("binary(=upgrade) - test({ENCRYPTED}) + test({})", upgrade::WITH_DOCKER),
-            // Those have no use for an earlier release.
-            Self::Package => {
-                "binary(=package) + binary(=lifecycle) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(tasks::) - test(troubles::) - test(worker::) - test(harmless::) - test(rules::) - test(apps::) - test(absent_agent::) - test(dockers_needs::) - test(mesh::) - test(gateway::) - test(dense::) - test(abilities::) - test(update::) - test(guarding::)".to_owned()
-            }
-            Self::Engines(_) => "binary(=containers) + (binary(=stacks) & test(usual::)) \
-                + (binary(=lifecycle) - test(documents::) - test(release::) - test(apps::) - test(mesh::)) + (binary(=package) & test(contents::))"
-                .to_owned(),
-            Self::Stacks(_) => "binary(=stacks) - test(usual::)".to_owned(),
-            Self::Arm64(_) | Self::DockerSwarm(..) | Self::Vm(_) | Self::Cards(_) => "none()".to_owned(),
+            Self::Unit => vec![Selection::except(
+                UNIT,
+                &["consensus::tests::killed::write_until_killed"],
+            )],
+            Self::Program => vec![Selection::all("program")],
+            Self::Netns => vec![
+                Selection::all("testbed"),
+                Selection::all("netns"),
+                Selection::except("cluster", SERVICES),
+            ],
+            Self::Services => vec![Selection::only("cluster", SERVICES)],
+            Self::Firewalls => vec![Selection::all("firewalls")],
+            Self::Apps => vec![Selection::only("lifecycle", &["apps::"])],
+            Self::Upgrade => vec![
+                Selection::except("upgrade", &[ENCRYPTED]),
+                Selection::only("lifecycle", &[upgrade::WITH_DOCKER]),
+            ],
+            Self::Package => vec![
+                Selection::all("package"),
+                Selection::only(
+                    "lifecycle",
+                    &[
+                        "documents::",
+                        "earlier_plugin::",
+                        "host::",
+                        "release::",
+                        "silence::",
+                    ],
+                ),
+            ],
+            Self::Engines(_) => vec![
+                Selection::all("containers"),
+                Selection::only("stacks", USUAL),
+                Selection::except(
+                    "lifecycle",
+                    &[
+                        "apps::",
+                        "documents::",
+                        "earlier_plugin::",
+                        MESH,
+                        "release::",
+                    ],
+                ),
+                Selection::only("package", &["contents::"]),
+            ],
+            Self::Stacks(_) => vec![Selection::except("stacks", USUAL)],
+            Self::Arm64(_) | Self::DockerSwarm(..) | Self::Vm(_) | Self::Cards(_) => Vec::new(),
         }
     }
 
@@ -175,6 +230,16 @@ impl Suite {
         }
         if let Self::Engines(_) = self {
             RootfsBuilder(install).hosts_with_docker(debian::OLD_RELEASE)?;
+        }
+        if let Self::Package = self {
+            packages::ensure(&["lintian", "rpmlint"], install)?;
+            RootfsBuilder(install).hosts()?;
+        }
+        if let Self::Firewalls = self {
+            RootfsBuilder(install).hosts_with_firewalls()?;
+        }
+        if let Self::Apps = self {
+            RootfsBuilder(install).hosts_with_apps()?;
         }
         if let Self::Vm(kernel) | Self::Cards(kernel) | Self::DockerSwarm(_, kernel, _) = self {
             vm::fetch(kernel)?;
@@ -212,7 +277,7 @@ impl Suite {
                     packages::ensure(&["binutils", "rpm"], tooling.install())?;
                     needs
                         .files
-                        .extend(docker_swarm(debian::DEFAULT_RELEASE, tooling)?);
+                        .extend(docker_swarm(debian::DEFAULT_RELEASE, settings)?);
                     needs.files.push((
                         "OVERLAY_FORMER_PACKAGE",
                         upgrade::packages(from, tooling)?.deb,
@@ -227,41 +292,47 @@ impl Suite {
                 let trees = ["/".into(), trixie.clone(), debian.hosts_with_docker("sid")?];
                 needs.files.extend([
                     ("OVERLAY_NFT_TREES", env::join_paths(trees)?.into()),
-                    (DOCKER_TREE, trixie),
+                    ("OVERLAY_FIREWALLS_TREE", trixie),
                     ("OVERLAY_IMAGE", debian.image()?),
                 ]);
             }
             Self::Apps => {
                 let debian = RootfsBuilder(tooling.install());
-                let packages =
-                    package::of_programs("named", workspace::root(), &Binaries::find()?, tooling)?;
+                let packages = under_test(settings)?;
                 needs.files.extend([
-                    (DOCKER_TREE, debian.hosts_with_apps()?),
+                    ("OVERLAY_APPS_TREE", debian.hosts_with_apps()?),
                     ("OVERLAY_IMAGE", debian.image()?),
                     ("OVERLAY_PACKAGE", packages.deb),
                 ]);
             }
             Self::Package => {
-                needs.files.extend(packaged(from, tooling)?);
+                needs.files.extend(packaged(settings)?);
                 needs.left_out = upgrade::left_out(&Binaries::within(&upgrade::programs(from)?)?)?;
             }
             Self::Arm64(kernel) => needs.guests.extend(guests::arm64(kernel, settings)?),
             Self::Engines(release) => {
-                needs.files.extend(docker_swarm(release, tooling)?);
+                needs.files.extend(docker_swarm(release, settings)?);
                 let old =
                     RootfsBuilder(tooling.install()).hosts_with_docker(debian::OLD_RELEASE)?;
                 needs.files.push((OLD_DOCKER_TREE, old));
-                needs.files.push((
-                    "OVERLAY_PLUGIN",
-                    docker_plugin::make(&Binaries::find()?, tooling)?,
-                ));
+                if let Some(programs) = env::var_os(NEW_DOCKER) {
+                    let tree = RootfsBuilder(tooling.install())
+                        .hosts_with_docker(debian::DEFAULT_RELEASE)?;
+                    let tree = debian::with_programs(&tree, programs.as_ref(), "new-docker")?;
+                    needs.files.push((NEW_DOCKER_TREE, tree));
+                }
+                let plugin = match settings.release {
+                    Some(release) => release.plugin.clone(),
+                    None => docker_plugin::make(&Binaries::find()?, tooling)?,
+                };
+                needs.files.push(("OVERLAY_PLUGIN", plugin));
                 if settings.extent != Extent::Quick {
                     needs.guests.extend(guests::routing_mesh(settings)?);
                 }
             }
-            Self::Stacks(release) => needs.files.extend(docker_swarm(release, tooling)?),
+            Self::Stacks(release) => needs.files.extend(docker_swarm(release, settings)?),
             Self::DockerSwarm(release, kernel, stacks) => {
-                needs.files.extend(docker_swarm(release, tooling)?);
+                needs.files.extend(docker_swarm(release, settings)?);
                 needs
                     .guests
                     .push(guests::docker_swarm(kernel, stacks, filter)?);
@@ -273,46 +344,57 @@ impl Suite {
     }
 }
 
+/// The arguments of `cargo xtask test` that choose it.
 impl fmt::Display for Suite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unit => f.write_str("unit"),
-            Self::Program => f.write_str("program"),
-            Self::Netns => f.write_str("netns"),
-            Self::Services => f.write_str("services"),
-            Self::Firewalls => f.write_str("firewalls"),
-            Self::Upgrade => f.write_str("upgrade"),
-            Self::Apps => f.write_str("apps"),
-            Self::Package => f.write_str("package"),
-            Self::Arm64(kernel) => write!(f, "arm64 with Linux {kernel}"),
-            Self::Engines(release) => write!(f, "engines with the Docker of Debian {release}"),
-            Self::Stacks(release) => write!(f, "stacks with the Docker of Debian {release}"),
-            Self::DockerSwarm(_, kernel, _) => write!(f, "Docker's swarm with Linux {kernel}"),
-            Self::Cards(kernel) => write!(f, "cards with Linux {kernel}"),
-            Self::Vm(kernel) => write!(f, "vm with Linux {kernel}"),
+        let (name, docker, kernel) = match *self {
+            Self::Unit => ("unit", None, None),
+            Self::Program => ("program", None, None),
+            Self::Netns => ("netns", None, None),
+            Self::Services => ("services", None, None),
+            Self::Firewalls => ("firewalls", None, None),
+            Self::Upgrade => ("upgrade", None, None),
+            Self::Apps => ("apps", None, None),
+            Self::Package => ("package", None, None),
+            Self::Engines(docker) => ("engines", Some(docker), None),
+            Self::Stacks(docker) => ("stacks", Some(docker), None),
+            Self::DockerSwarm(docker, kernel, Stacks::Usual) => {
+                ("engines", Some(docker), Some(kernel))
+            }
+            Self::DockerSwarm(docker, kernel, Stacks::Many) => {
+                ("stacks", Some(docker), Some(kernel))
+            }
+            Self::Arm64(kernel) => ("arm64", None, Some(kernel)),
+            Self::Cards(kernel) => ("cards", None, Some(kernel)),
+            Self::Vm(kernel) => ("vm", None, Some(kernel)),
+        };
+        f.write_str(name)?;
+        if let Some(docker) = docker.filter(|it| *it != debian::DEFAULT_RELEASE) {
+            write!(f, " --docker {docker}")?;
         }
+        kernel.map_or(Ok(()), |kernel| write!(f, " --kernel {kernel}"))
     }
 }
 
 /// The packages of this release and of the release `from`, and hosts for them.
-fn packaged(from: &str, tooling: &ToolOptions) -> Result<Vec<(&'static str, PathBuf)>> {
-    packages::ensure(&["lintian", "rpmlint"], tooling.install())?;
-    let traefik = traefik::program(tooling.install())?;
-    let programs = Programs::build(Architecture::of_this_machine()?, tooling)?;
-    let (packages, archive) = package::make(&programs, tooling)?;
+fn packaged(settings: &Settings<'_>) -> Result<Vec<(&'static str, PathBuf)>> {
+    let Settings { from, tooling, .. } = *settings;
+    let release = settings.release.context("BUG: the package was not built")?;
     let former = upgrade::packages(from, tooling)?;
-    let mut files = engines(debian::DEFAULT_RELEASE, tooling.install())?;
+    let mut files = docker_swarm(debian::DEFAULT_RELEASE, settings)?;
     files.extend([
-        ("OVERLAY_PACKAGE", packages.deb),
-        ("OVERLAY_RPM", packages.rpm),
-        ("OVERLAY_ARCHIVE", archive),
-        (traefik::VARIABLE, traefik),
+        ("OVERLAY_ARCHIVE", release.archive.clone()),
         ("OVERLAY_FORMER_PACKAGE", former.deb),
         ("OVERLAY_FORMER_RPM", former.rpm),
-        ("OVERLAY_PLUGIN", upgrade::plugin(from, tooling)?),
+        ("OVERLAY_FORMER_PLUGIN", upgrade::plugin(from, tooling)?),
         (binaries::FORMER, upgrade::programs(from)?),
         (TREE, RootfsBuilder(tooling.install()).hosts()?),
     ]);
+    match traefik::program(tooling.install()) {
+        Ok(program) => files.push((traefik::VARIABLE, program)),
+        // Its test reports that it could not run.
+        Err(error) => eprintln!("warning: {error:#}"),
+    }
     Ok(files)
 }
 
@@ -326,12 +408,24 @@ fn engines(release: &str, install: Install) -> Result<Vec<(&'static str, PathBuf
 }
 
 /// As [`engines`], with packages of the programs under test.
-fn docker_swarm(release: &str, tooling: &ToolOptions) -> Result<Vec<(&'static str, PathBuf)>> {
-    let packages = package::of_programs("named", workspace::root(), &Binaries::find()?, tooling)?;
-    let mut files = engines(release, tooling.install())?;
+fn docker_swarm(release: &str, settings: &Settings<'_>) -> Result<Vec<(&'static str, PathBuf)>> {
+    let packages = under_test(settings)?;
+    let mut files = engines(release, settings.tooling.install())?;
     files.extend([
         ("OVERLAY_PACKAGE", packages.deb),
         ("OVERLAY_RPM", packages.rpm),
     ]);
     Ok(files)
+}
+
+fn under_test(settings: &Settings<'_>) -> Result<Packages> {
+    match settings.release {
+        Some(release) => Ok(release.packages.clone()),
+        None => package::of_programs(
+            "named",
+            workspace::root(),
+            &Binaries::find()?,
+            settings.tooling,
+        ),
+    }
 }

@@ -19,13 +19,23 @@ use crate::{
 /// The latest release, 0.6.0.
 pub(super) const LATEST: &str = "a55b46cd";
 
+/// All releases before it.
+pub(super) const OLDER: [&str; 6] = [
+    "5d0eb7a",
+    FIRST_PACKAGED,
+    "0ec6b298",
+    "132201e9",
+    "04bf3d4a",
+    "32a1cb62",
+];
+
 /// 0.1.0 with a Debian package.
-const FIRST_PACKAGED: &str = "880d4438";
+pub(super) const FIRST_PACKAGED: &str = "880d4438";
 
 /// The test of an upgrade that needs Docker.
 pub(super) const WITH_DOCKER: &str = "release::udp_services";
 
-/// Tests that are only about the releases before a minor version, by parts of their names.
+/// Tests that are only about the releases before a minor version, by the beginnings of their names.
 const ONLY_BEFORE: [(&str, u32); 2] = [("output_rules::", 4), ("opened_chains::", 5)];
 
 /// The same for the releases from a minor version on.
@@ -67,7 +77,7 @@ pub(super) fn programs(commit: &str) -> Result<PathBuf> {
         .current_dir(&source)
         .args(["xtask", "build"])
         .env_remove("CARGO_TARGET_DIR");
-    process::run(&format!("building release {commit}"), cargo)?;
+    process::step(&format!("building release {commit}"), cargo)?;
     Binaries::within(&built)?;
     Ok(built)
 }

@@ -16,7 +16,7 @@ use crate::Scene;
 
 pub(super) const LIMIT: Duration = Duration::from_mins(1);
 
-/// After this time without Docker's driver, a run is inconclusive.
+/// After this time without Docker's driver, the test ends without a verdict.
 pub(super) const PATIENCE: Duration = Duration::from_mins(3);
 
 /// How long Docker may take to replace the tasks that ask.

@@ -100,7 +100,7 @@ impl Administrator {
             verdict = judge(&self.scene, hosts, &stacks);
         }
         let delay = verdict.unwrap_or_else(|error| {
-            panic!("inconclusive: {error:#}\n{}", state(&self.scene, hosts))
+            overlay_tests::blame_docker(&format!("{error:#}\n{}", state(&self.scene, hosts)))
         });
         println!(
             "  works after {:.0?}, up to {delay:.0?} after Docker's driver",

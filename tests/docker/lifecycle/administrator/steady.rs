@@ -57,13 +57,12 @@ pub(super) fn judge(scene: &Scene, step: Step, members: &[usize], managers: &[us
             &[""]
         };
         let has_control = || verdicts.iter().any(|it| ends_with(scene, host, it));
-        assert!(
-            interrupt::wait_until(PATIENCE, has_control).expect("no interruption"),
-            "inconclusive: host {} asks nothing, or Docker's own driver fails: {:?}\n{}",
-            NAMES[host],
-            log(scene, host).lines().last(),
-            state(scene, members)
-        );
+        if !interrupt::wait_until(PATIENCE, has_control).expect("no interruption") {
+            let (name, log, state) = (NAMES[host], log(scene, host), state(scene, members));
+            let last = log.lines().last();
+            let last = last.unwrap_or_else(|| panic!("host {name} asks nothing\n{state}"));
+            overlay_tests::blame_docker(&format!("on host {name}: {last}\n{state}"));
+        }
         let has_returned = || !ends_with(scene, host, "late") && !ends_with(scene, host, "lost");
         let has_returned = interrupt::wait_until(LIMIT, has_returned).expect("no interruption");
         // The administrator has taken our driver away.

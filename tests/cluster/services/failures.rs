@@ -8,7 +8,7 @@ use overlay_tests::{
     traffic::{Attempt, Load, Record, RequestKind, Target},
 };
 
-use crate::scene::{
+use crate::services::scene::{
     BLUE, OUTSIDE, client, from_outside, pause, targets_with_short_timeout, three_hosts,
     vip_target, web,
 };
@@ -54,7 +54,7 @@ pub(crate) fn outage(
 }
 
 #[test]
-fn a_killed_task_fails_new_connections_for_a_fifth_of_a_second_at_most() {
+fn timed_a_killed_task_fails_new_connections_for_a_fifth_of_a_second_at_most() {
     let swarm = three_hosts();
     let service = web(&swarm, &["--publish", "8080:80"], &[0, 1, 2]);
     let (client, _) = client(&swarm, 0);
@@ -76,7 +76,7 @@ fn a_killed_task_fails_new_connections_for_a_fifth_of_a_second_at_most() {
 }
 
 #[test]
-fn a_host_that_dies_fails_new_connections_for_three_seconds_at_most() {
+fn timed_a_host_that_dies_fails_new_connections_for_three_seconds_at_most() {
     let swarm = three_hosts();
     let service = web(&swarm, &["--publish", "8080:80"], &[0, 1, 2]);
     let (client, _) = client(&swarm, 0);
@@ -108,7 +108,7 @@ fn summary(failures: &[&Attempt], start: Instant) -> String {
 }
 
 #[test]
-fn nothing_fails_when_a_task_leaves_as_planned() {
+fn timed_nothing_fails_when_a_task_leaves_as_planned() {
     let swarm = three_hosts();
     let drain = format!("{}s", DRAIN.as_secs());
     let options = ["--publish", "8080:80", "--drain", &drain];
@@ -209,7 +209,7 @@ fn moves(swarm: &Swarm, tasks: &mut Vec<(usize, UdpTask)>, target: &Target, end:
 }
 
 #[test]
-fn datagrams_of_a_client_move_within_a_second() {
+fn timed_datagrams_of_a_client_move_within_a_second() {
     let swarm = three_hosts();
     let drain = format!("{}s", DRAIN.as_secs());
     let options = ["--network", BLUE, "--publish", "5353:80/udp", "--drain"];
@@ -240,7 +240,7 @@ fn datagrams_of_a_client_move_within_a_second() {
 }
 
 #[test]
-fn datagrams_move_within_the_tasks_node_until_the_entry_node_knows() {
+fn timed_datagrams_move_within_the_tasks_node_until_the_entry_node_knows() {
     let mut swarm = three_hosts();
     let options = ["--network", BLUE, "--publish", "5353:80/udp"];
     let service = Service::create(&swarm, "echo", &options).expect("service create");

@@ -10,7 +10,7 @@ use overlay_tests::{
     traffic::{Connection, any, sockets::TIMEOUT},
 };
 
-use crate::scene::BLUE;
+use crate::services::scene::BLUE;
 
 /// The kind of UDP socket that a client uses.
 #[derive(Clone, Copy, Debug)]

@@ -15,7 +15,7 @@ use overlay_tests::{
     traffic::{Connection, sockets::pass},
 };
 
-use crate::scene::{BLUE, addresses, client, three_hosts, three_hosts_with};
+use crate::services::scene::{BLUE, addresses, client, three_hosts, three_hosts_with};
 
 mod talk;
 
@@ -161,7 +161,7 @@ fn only_containers_of_the_network_are_balanced() {
 }
 
 #[test]
-fn a_service_without_tasks_refuses_its_sockets() {
+fn timed_a_service_without_tasks_refuses_its_sockets() {
     let swarm = three_hosts_with(BY_SOCKETS);
     let service = Service::create(&swarm, "none", &["--network", BLUE]).expect("service create");
     let (client, _) = client(&swarm, 0);
@@ -299,12 +299,12 @@ fn a_task_that_goes_ends_its_clients(lines: &str, walk: &str) {
 }
 
 #[test]
-fn clients_of_a_task_that_is_gone_end_by_their_sockets() {
+fn timed_clients_of_a_task_that_is_gone_end_by_their_sockets() {
     a_task_that_goes_ends_its_clients(SOCKETS_ONLY, "socket-connected");
 }
 
 #[test]
-fn clients_of_a_task_that_is_gone_end_by_their_packets_flows() {
+fn timed_clients_of_a_task_that_is_gone_end_by_their_packets_flows() {
     a_task_that_goes_ends_its_clients(BY_PACKETS, "balanced");
 }
 

@@ -9,7 +9,7 @@ use overlay_tests::{
     words,
 };
 
-use crate::scene::{BLUE, OUTSIDE, from_outside, three_hosts, web};
+use crate::services::scene::{BLUE, OUTSIDE, from_outside, three_hosts, web};
 
 #[test]
 fn a_port_in_use_is_refused_with_its_holder() {

@@ -12,7 +12,7 @@ use overlay_tests::{
     traffic::Target,
 };
 
-use crate::scene::{BLUE, client, three_hosts_with, vip_target, web};
+use crate::services::scene::{BLUE, client, three_hosts_with, vip_target, web};
 
 /// Sends one request over the connection, which stays open.
 #[track_caller]
@@ -36,7 +36,7 @@ pub(crate) fn connect(from: &Namespace, to: SocketAddr) -> TcpStream {
 }
 
 #[test]
-fn one_service_that_fills_the_table_leaves_another_its_connection() {
+fn timed_one_service_that_fills_the_table_leaves_another_its_connection() {
     let swarm = three_hosts_with(BY_PACKETS);
     let service = web(&swarm, &[], &[1]);
     let (client, _) = client(&swarm, 0);

@@ -6,7 +6,7 @@ use overlay_tests::{
     Container, Swarm, interrupt, link, process, service::resolve, swarm::AGREED, words,
 };
 
-use crate::scene::{BLUE, three_hosts, web};
+use crate::services::scene::{BLUE, three_hosts, web};
 
 /// Runs a shell command with `overlay run` in a network.
 fn shell(swarm: &Swarm, place: usize, network: &str, line: &str) -> process::Finished {

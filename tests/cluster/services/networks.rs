@@ -10,7 +10,7 @@ use overlay_tests::{
     traffic::{RequestKind, Target},
 };
 
-use crate::{
+use crate::services::{
     idleness::{connect, request},
     scene::{
         BLUE, OUTSIDE, addresses, assert_answered, client, from_outside, three_hosts,

@@ -39,7 +39,7 @@ fn every_request_is_known_by_its_server_and_its_client() {
 }
 
 #[test]
-fn a_killed_task_is_seen_at_once_and_an_interruption_is_measured() {
+fn timed_a_killed_task_is_seen_at_once_and_an_interruption_is_measured() {
     let pair = Pair::start().expect("a pair");
     let (mut task, to) = task(&pair);
     let mut target = Target::http(pair.one.namespace(), to);

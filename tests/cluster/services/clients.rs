@@ -8,7 +8,7 @@ use overlay_tests::{
     traffic::{RequestKind, Target},
 };
 
-use crate::scene::{BLUE, OUTSIDE, addresses, client, three_hosts, vip_target, web};
+use crate::services::scene::{BLUE, OUTSIDE, addresses, client, three_hosts, vip_target, web};
 
 /// Clients in a task's log after the first `known` requests.
 fn new_clients(task: &Nginx, known: usize) -> Vec<IpAddr> {

@@ -8,7 +8,7 @@ use overlay_tests::{
     traffic::{Load, Target},
 };
 
-use crate::{
+use crate::services::{
     failures::{HOST, TASK, outage},
     scene::{BLUE, client, vip_target},
 };
@@ -26,7 +26,7 @@ fn many_hosts() -> Swarm {
 }
 
 #[test]
-fn twenty_five_nodes_know_of_the_end_of_a_task_and_of_a_host_in_time() {
+fn timed_twenty_five_nodes_know_of_the_end_of_a_task_and_of_a_host_in_time() {
     let swarm = many_hosts();
     let options = ["--network", BLUE, "--publish", "8080:80"];
     let mut service = Service::create(&swarm, "web", &options).expect("a service");

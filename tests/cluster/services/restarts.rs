@@ -10,7 +10,7 @@ use overlay_tests::{
     traffic::{Load, Target},
 };
 
-use crate::{
+use crate::services::{
     idleness::{connect, request},
     scene::{
         BLUE, OUTSIDE, assert_answered, client, from_outside, pause, targets_with_short_timeout,
@@ -158,7 +158,7 @@ fn an_agent_that_stays_away_fails_nothing_packet_by_packet() {
 }
 
 #[test]
-fn a_host_that_dies_after_its_agent_is_missed_as_soon_as_any() {
+fn timed_a_host_that_dies_after_its_agent_is_missed_as_soon_as_any() {
     let swarm = three_hosts();
     let service = web(&swarm, &["--publish", "8080:80"], &[1, 2]);
     let (client, _) = client(&swarm, 0);
@@ -215,7 +215,7 @@ fn agents_may_be_stopped_and_started_in_any_order() {
 }
 
 #[test]
-fn a_network_that_falls_apart_goes_on_in_parts_and_grows_together() {
+fn timed_a_network_that_falls_apart_goes_on_in_parts_and_grows_together() {
     let swarm = three_hosts();
     let service = web(&swarm, &["--publish", "8080:80"], &[0, 1, 2]);
     let (client, _) = client(&swarm, 0);

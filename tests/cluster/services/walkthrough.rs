@@ -11,7 +11,7 @@ use overlay_tests::{
     words,
 };
 
-use crate::scene::{BLUE, OUTSIDE, addresses, from_outside, three_hosts};
+use crate::services::scene::{BLUE, OUTSIDE, addresses, from_outside, three_hosts};
 
 fn hosts() -> Swarm {
     Swarm::with(

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use overlay_tests::{Counters, Swarm, service::await_service, traffic::Target};
 
-use crate::scene::{OUTSIDE, addresses, three_hosts_with, web};
+use crate::services::scene::{OUTSIDE, addresses, three_hosts_with, web};
 
 const ON: &str = "services:\n  xdp: on\n";
 

@@ -8,7 +8,7 @@ use overlay_tests::{
     traffic::{Outcome, Record, Target},
 };
 
-use crate::scene::{BLUE, OUTSIDE, client, three_hosts, vip_target, web};
+use crate::services::scene::{BLUE, OUTSIDE, client, three_hosts, vip_target, web};
 
 /// How far the busiest and the idlest of five equal tasks may be from a fifth.
 const IMBALANCE: f64 = 0.15;
@@ -62,7 +62,7 @@ fn equal_tasks_get_equal_shares_of_a_published_port() {
 }
 
 #[test]
-fn a_service_without_tasks_refuses_at_once() {
+fn timed_a_service_without_tasks_refuses_at_once() {
     let swarm = three_hosts();
     let options = ["--publish", "8080:80", "--publish", "8080:80/udp"];
     let mut service = web(&swarm, &options, &[0]);

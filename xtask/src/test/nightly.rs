@@ -1,0 +1,40 @@
+//! `cargo xtask test --nightly`: what the release gate leaves out, as a series of runs of single suites.
+
+use std::{env, time::UNIX_EPOCH};
+
+use super::{Options, Which, upgrade};
+
+/// The variables with the seeds of property tests and of generated tests. Both are 1 in all other runs.
+const SEEDS: [&str; 2] = ["PROPTEST_RNG_SEED", "OVERLAY_SEED"];
+
+/// The suites that have generated tests. `engines` also has the generated days.
+const WITH_NEW_SEEDS: [Which; 4] = [Which::Unit, Which::Program, Which::Netns, Which::Engines];
+
+const WITH_FURTHER_KERNELS: [Which; 3] = [Which::Vm, Which::Arm64, Which::Cards];
+
+/// The runs of the night, or those of the suite that `options` names.
+pub(super) fn runs(options: &Options) -> Vec<Options> {
+    let run = |which, from: &str| Options {
+        which: Some(which),
+        from: from.to_owned(),
+        ..options.clone()
+    };
+    let of_today = WITH_NEW_SEEDS.into_iter().chain(WITH_FURTHER_KERNELS);
+    let mut runs: Vec<Options> = of_today.map(|it| run(it, upgrade::LATEST)).collect();
+    runs.extend(upgrade::OLDER.map(|from| run(Which::Upgrade, from)));
+    let packaged = upgrade::OLDER
+        .into_iter()
+        .skip_while(|it| *it != upgrade::FIRST_PACKAGED);
+    runs.extend(packaged.map(|from| run(Which::Package, from)));
+    runs.retain(|run| options.which.is_none() || run.which == options.which);
+    runs
+}
+
+/// New values for those seeds that the user has not chosen.
+pub(super) fn new_seeds() -> Vec<(&'static str, String)> {
+    let seed = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let usual = SEEDS
+        .into_iter()
+        .filter(|it| env::var(it).ok().is_none_or(|seed| seed == "1"));
+    usual.map(|variable| (variable, seed.to_string())).collect()
+}
