@@ -21,7 +21,10 @@ jobs:
     if: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
     uses: ./.github/workflows/xtask.yaml
     with:
-      commands: '["check --all", "test --full", "test vm", "test upgrade", "test package"]'
+      # A job may take five hours, so each suite of the nightly run has its own.
+      commands: >-
+        ["check --all", "test --full", "test unit --nightly", "test program --nightly", "test netns --nightly", "test engines --nightly",
+        "test upgrade --nightly", "test package --nightly", "test vm --nightly", "test arm64 --nightly", "test cards --nightly"]
   advisories:
     if: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
     runs-on: ubuntu-24.04

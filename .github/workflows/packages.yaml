@@ -8,45 +8,32 @@ permissions:
   contents: read
 
 jobs:
-  tests:
-    uses: ./.github/workflows/xtask.yaml
-    with:
-      commands: '["build-ebpf --verify", "test upgrade", "test package"]'
-  packages:
-    needs: tests
+  version:
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
-    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
       - name: Compare the tag with the version
         run: grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - name: Build
-        run: |
-          git config --global --add safe.directory "$PWD"
-          cargo xtask package --arch amd64
-          cargo xtask package --arch arm64
-      - name: Write checksums
-        run: |
-          mkdir dist
-          cp target/package/*.deb target/package/*.rpm target/package/*.tar.xz dist
-          cd dist
-          sha256sum -- *.deb *.rpm *.tar.xz >SHA256SUMS
-      - uses: actions/upload-artifact@v4
-        with:
-          name: overlay-${{ github.ref_name }}
-          path: dist
-          if-no-files-found: error
+  gate:
+    needs: version
+    uses: ./.github/workflows/xtask.yaml
+    with:
+      commands: '["check --all", "build-ebpf --verify", "test --full", "test arm64"]'
   release:
-    needs: packages
+    needs: gate
     runs-on: ubuntu-24.04
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - name: Get the packages that were tested
+        uses: actions/download-artifact@v4
         with:
-          name: overlay-${{ github.ref_name }}
+          pattern: packages *
+          merge-multiple: true
           path: dist
+      - name: Write checksums
+        working-directory: dist
+        run: sha256sum -- *.deb *.rpm *.tar.xz >SHA256SUMS
       - name: Attach the packages and their checksums to the tag's release
         env:
           GH_TOKEN: ${{ github.token }}

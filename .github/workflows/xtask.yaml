@@ -41,3 +41,12 @@ jobs:
         with:
           name: junit ${{ matrix.command }}
           path: target/nextest/default/junit.xml
+      - uses: actions/upload-artifact@v4
+        if: ${{ matrix.command == 'test --full' || matrix.command == 'test arm64' }}
+        with:
+          name: packages ${{ matrix.command }}
+          path: |
+            target/package/*.deb
+            target/package/*.rpm
+            target/package/*.tar.xz
+          if-no-files-found: error
