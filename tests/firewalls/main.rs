@@ -34,7 +34,7 @@ impl Scene {
     /// Starts the firewall between the agent and Docker.
     fn new(firewall: &str) -> Self {
         let image = env::var_os("OVERLAY_IMAGE").expect("an image").into();
-        let files = docker::files(image, Some(Binaries::packaged().expect("programs")));
+        let files = docker::files(image, Some(Binaries::find().expect("programs")));
         let scene = Self(Booted::for_test(TREE, &["a", "x"], &files).expect("hosts"));
         scene.0.start_agents().expect("agents");
         let server = "import socket\ns = socket.create_server(('', 80))\nwhile True: \
@@ -158,7 +158,7 @@ fn firewalld_needs_no_rule_for_containers() {
 #[ignore = "`cargo xtask test firewalls` makes the hosts"]
 fn a_chain_that_docker_will_not_open_stays_closed_before_docker_starts() {
     let image = env::var_os("OVERLAY_IMAGE").expect("an image").into();
-    let files = docker::files(image, Some(Binaries::packaged().expect("programs")));
+    let files = docker::files(image, Some(Binaries::find().expect("programs")));
     let scene = Scene(Booted::for_test(TREE, &["a", "x"], &files).expect("hosts"));
     scene.sh(r#"iptables -P FORWARD DROP; mkdir -p /etc/docker; echo '{"iptables": false}' >/etc/docker/daemon.json"#);
 

@@ -15,9 +15,6 @@ pub const VARIABLE: &str = "OVERLAY_BINARIES";
 /// Environment variable: the directory with those of an earlier release.
 pub const FORMER: &str = "OVERLAY_FORMER_BINARIES";
 
-/// Environment variable: the directory with those of the package, if the run has built it.
-pub const PACKAGED: &str = "OVERLAY_PACKAGED_BINARIES";
-
 /// Cargo's directory for programs with the same profile as this one.
 const PROFILE: &str = if cfg!(debug_assertions) {
     "debug"
@@ -48,11 +45,6 @@ impl Binaries {
             PathBuf::from,
         );
         Self::within(&directory)
-    }
-
-    /// The programs of the package if the run has built it, else those of [`Self::find`].
-    pub fn packaged() -> Result<Self> {
-        std::env::var_os(PACKAGED).map_or_else(Self::find, |it| Self::within(Path::new(&it)))
     }
 
     /// The programs of an earlier release, in the directory that [`FORMER`] names.

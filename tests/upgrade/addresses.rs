@@ -59,7 +59,7 @@ fn a_host_keeps_its_addresses_until_it_changes_over() {
 
     swarm
         .host_mut(0)
-        .restart_with(&Binaries::packaged().expect("this release"))
+        .restart_with(&Binaries::find().expect("this release"))
         .expect("the upgrade");
 
     before
@@ -117,7 +117,7 @@ fn a_port_with_a_policy_takes_all_clients_during_the_upgrade() {
         });
         let upgrade = swarm
             .host_mut(0)
-            .restart_with(&Binaries::packaged().expect("this release"));
+            .restart_with(&Binaries::find().expect("this release"));
         drop(stop);
         upgrade.expect("the upgrade");
     });

@@ -90,8 +90,8 @@ pub(crate) fn exchange(connection: &Connection) -> io::Result<()> {
 }
 
 impl Connections {
-    /// Makes `count` connections, and starts to use them.
-    pub(crate) fn open(way: Way, count: usize) -> Self {
+    /// Makes `count` connections, and starts to use them, with a pause after each exchange.
+    pub(crate) fn open(way: Way, count: usize, pause: Duration) -> Self {
         let is_stopped = Arc::new(AtomicBool::new(false));
         let stop = Arc::clone(&is_stopped);
         let inside = way.client.clone();
@@ -103,7 +103,7 @@ impl Connections {
         Self {
             is_stopped,
             thread: thread::spawn(move || {
-                let hold = || hold(&way, connections, &stop);
+                let hold = || hold(&way, connections, pause, &stop);
                 let report = inside.run(hold).expect("the client's namespace");
                 (way, report)
             }),
@@ -117,11 +117,14 @@ impl Connections {
     }
 }
 
-fn hold(way: &Way, mut busy: Vec<Connection>, is_stopped: &AtomicBool) -> Report {
+fn hold(way: &Way, mut busy: Vec<Connection>, pause: Duration, is_stopped: &AtomicBool) -> Report {
     let mut report = Report::default();
     let idle = busy.split_off(busy.len() / 2);
     while !is_stopped.load(Ordering::Relaxed) && report.failures.len() < TOO_MANY {
-        busy.retain(|connection| report.note("a busy one", || exchange(connection)));
+        busy.retain(|connection| {
+            thread::sleep(pause);
+            report.note("a busy one", || exchange(connection))
+        });
         for _ in 0..NEW {
             let is_made = report.note("a new one", || way.connect().map(drop));
             report.new += usize::from(is_made);

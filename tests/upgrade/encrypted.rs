@@ -7,12 +7,13 @@ use overlay_tests::service::BY_PACKETS;
 
 use crate::load::{Trial, keeps_connections};
 
-/// On an emulated machine.
+/// On an emulated machine with one CPU. Without pauses, the load would take most of that from the starting agents.
 const EMULATED: Trial = Trial {
     network: &["--opt", "encrypted"],
     open: 1000,
     new: 100,
     timeout: Duration::from_mins(1),
+    pause: Duration::from_millis(2),
 };
 
 #[test]

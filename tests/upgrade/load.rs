@@ -36,6 +36,8 @@ pub(crate) struct Trial {
     pub(crate) new: usize,
     /// How long each step of a connection may take: longer than TCP's first retransmissions.
     pub(crate) timeout: Duration,
+    /// The time between two exchanges of a way.
+    pub(crate) pause: Duration,
 }
 
 /// On this machine.
@@ -44,6 +46,7 @@ const HERE: Trial = Trial {
     open: 1000,
     new: 1000,
     timeout: Duration::from_secs(8),
+    pause: Duration::ZERO,
 };
 
 /// Every limit differs from its default.
@@ -154,7 +157,7 @@ fn replace_under_load(swarm: &mut Swarm, what: &str, binaries: &Binaries, lines:
 pub(crate) fn keeps_connections(trial: Trial, lines: &str) {
     setrlimit(Resource::RLIMIT_NOFILE, FILES, FILES).expect("room for all connections");
     let former = Binaries::former().expect("the earlier release");
-    let present = Binaries::packaged().expect("this release");
+    let present = Binaries::find().expect("this release");
     let session = Session::for_test().expect("a session");
     // Plain veth pairs carry more new connections in the time that a replacement takes.
     let wiring = Wiring::default().at_full_speed();
@@ -163,7 +166,7 @@ pub(crate) fn keeps_connections(trial: Trial, lines: &str) {
     swarm.network(NETWORK, trial.network).expect("a network");
     let other = format!("{lines}{OTHER_LIMITS}");
     let migrates_flows = swarm[0].status().expect("a status")["version"] != "0.1.0";
-    let open = |way| Connections::open(way, trial.open);
+    let open = |way| Connections::open(way, trial.open, trial.pause);
     let [direct, vip, port, outside] = ways(&swarm, trial.timeout).map(open);
     let mut new = BTreeMap::new();
     let mut close = |connections: Connections| {

@@ -140,7 +140,7 @@ fn replace_all(swarm: &mut Swarm, guests: &Guests, round: &str, binaries: &Binar
 #[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
 fn a_swarm_is_upgraded_node_by_node_and_goes_back_and_loses_nothing() {
     let former = Binaries::former().expect("the earlier release");
-    let present = Binaries::packaged().expect("this release");
+    let present = Binaries::find().expect("this release");
     let session = Session::for_test().expect("a session");
     let mut swarm = Swarm::in_session(session, Wiring::default(), &NAMES, MANAGERS, &former)
         .expect("a swarm of the earlier release");
@@ -162,7 +162,7 @@ fn a_swarm_is_upgraded_node_by_node_and_goes_back_and_loses_nothing() {
 #[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
 fn a_worker_learns_what_its_earlier_release_has_ignored() {
     let session = Session::for_test().expect("a session");
-    let present = Binaries::packaged().expect("this release");
+    let present = Binaries::find().expect("this release");
     let mut swarm =
         Swarm::in_session(session, Wiring::default(), &["a", "w"], 1, &present).expect("a swarm");
     swarm.network("blue", &[]).expect("a network");
@@ -187,7 +187,7 @@ fn a_worker_learns_what_its_earlier_release_has_ignored() {
     }
     swarm
         .host_mut(1)
-        .restart_with(&Binaries::packaged().expect("this release"))
+        .restart_with(&Binaries::find().expect("this release"))
         .expect("it starts");
 
     eventually(AGREED, "is closed", || {
@@ -285,7 +285,7 @@ fn rules_and_a_node_that_cannot_enforce_them_exclude_each_other() {
 
     swarm
         .host_mut(1)
-        .restart_with(&Binaries::packaged().expect("this release"))
+        .restart_with(&Binaries::find().expect("this release"))
         .expect("it starts");
     swarm.await_members(2).expect("members");
     swarm.network("closed", &rules).expect("a network");
@@ -299,6 +299,6 @@ fn rules_and_a_node_that_cannot_enforce_them_exclude_each_other() {
 /// Hosts with this release, without a cluster.
 fn apart(names: &[&str]) -> Swarm {
     let session = Session::for_test().expect("a session");
-    let present = Binaries::packaged().expect("this release");
+    let present = Binaries::find().expect("this release");
     Swarm::apart_in(session, Wiring::default(), names, &present, "").expect("hosts")
 }

@@ -29,7 +29,7 @@ fn the_upgrade_waits_until_the_administrator_has_opened_the_chains() {
     );
     let before = sh("nft --stateless list ruleset");
 
-    let present = Binaries::packaged().expect("this release");
+    let present = Binaries::find().expect("this release");
     swarm
         .host_mut(0)
         .restart_with(&present)

@@ -8,7 +8,7 @@ fn the_upgrade_waits_until_output_rules_for_containers_have_their_counterparts()
     let former = Binaries::former().expect("the earlier release");
     let is_old = former.precede(4).expect("a version");
     overlay_tests::require(is_old, "an earlier release than 0.4.0");
-    let present = Binaries::packaged().expect("this release");
+    let present = Binaries::find().expect("this release");
     let session = Session::for_test().expect("a session");
     let pool = "outside: {transit_pools: [198.19.0.0/16]}\n";
     let mut swarm = Swarm::besides(

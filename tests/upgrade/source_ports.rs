@@ -38,7 +38,7 @@ fn a_connection_with_a_changed_source_port_ends_only_at_a_downgrade_to_0_1_0() {
     swarm[0].write_swarm_config("").expect("the defaults");
     swarm
         .host_mut(0)
-        .restart_with(&Binaries::packaged().expect("this release"))
+        .restart_with(&Binaries::find().expect("this release"))
         .expect("it starts");
     let same_port = connect(20_000).expect("a connection from the same port");
     let other_port = connect(20_001).expect("a connection from another port");

@@ -50,7 +50,7 @@ pub(crate) struct Scene {
 impl Scene {
     pub(crate) fn boot() -> Result<(Self, Booted)> {
         let image = env::var_os("OVERLAY_IMAGE").context("OVERLAY_IMAGE is not set")?;
-        let files = docker::files(image.into(), Some(Binaries::packaged()?));
+        let files = docker::files(image.into(), Some(Binaries::find()?));
         let booted = Booted::for_test(DOCKER_TREE, &NAMES, &files)?;
         booted.start_agents()?;
         booted.start_docker(STORE, &["python3", "-S", "-c", ANSWER])?;

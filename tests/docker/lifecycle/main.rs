@@ -280,7 +280,7 @@ fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn a_swarm_that_was_formed_by_hand_moves_from_the_plugin_to_the_package_and_follows_docker() {
-    let programs = Binaries::packaged().expect("programs");
+    let programs = Binaries::find().expect("programs");
     move_from_plugin("OVERLAY_PLUGIN", programs, a_ban_holds);
 }
 

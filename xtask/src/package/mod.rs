@@ -25,7 +25,7 @@ use crate::{
 /// Where the parts of the packages are in the repository.
 const SOURCES: &str = "overlay-agent/package";
 
-/// The level of xz. Its default, 6, takes four times as long for files that are a fifth smaller.
+/// The level of xz. Its default, 6, would add much time to the build for slightly smaller files.
 const XZ_LEVEL: u8 = 2;
 
 /// The configuration of a host.

@@ -62,6 +62,9 @@ const USUAL: [(&str, &[&str]); 2] = [
 /// The test of the test program `cluster` that sends packets through policies. The quick run and the gate have it on 6.1.
 const POLICIES: &str = "agree_with_the_model";
 
+/// Those of its tests of direct routing that the gate has on 6.1.
+const DIRECT_ROUTING: [&str; 2] = ["crosses_an_ipv4_link_without", "a_port_rule_on_the_link"];
+
 /// The quick run's other tests, on [`WITH_ESP`].
 const ENCRYPTION: &str = "sealed_repaired_and_given_new_keys";
 const BEHIND_NAT: &str = "one_node_behind_nat";
@@ -80,7 +83,7 @@ const CARDS: [(&str, &str, &str); 3] = [
     ("igb", "igb", "faulty_card"),
 ];
 
-/// Ends a test that hangs. An upgrade takes twenty minutes, and so do other tests on a busy machine.
+/// Ends a test that hangs. Some take twenty minutes on a busy machine.
 const TIMEOUT: Duration = Duration::from_mins(45);
 
 /// That of the written and generated stacks.
@@ -210,10 +213,10 @@ pub(super) fn every_kernel(kernel: &str, settings: &Settings<'_>) -> Result<Vec<
         && (settings.extent == Extent::Suites || kernel == USUAL[0].0)
     {
         machine.program = built("cluster")?;
-        let parts: &[&str] = if settings.extent == Extent::Quick {
-            &[POLICIES]
-        } else {
-            &[POLICIES, "direct_routing"]
+        let parts: &[&str] = match settings.extent {
+            Extent::Quick => &[POLICIES],
+            Extent::Full => &[POLICIES, DIRECT_ROUTING[0], DIRECT_ROUTING[1]],
+            Extent::Suites => &[POLICIES, "direct_routing"],
         };
         guests.extend(machine.tests(&listed(&machine.program)?, parts, settings.filter)?);
     }
@@ -267,11 +270,15 @@ pub(super) fn cards(kernel: &str, filter: Option<&str>) -> Result<Vec<Guest>> {
     Ok(guests)
 }
 
-/// Tests of the upgrade of encrypted networks.
-pub(super) fn upgrade(filter: Option<&str>) -> Result<Vec<Guest>> {
+/// Tests of the upgrade of encrypted networks. Each takes seven minutes of CPU time, so the gate only has that with the default settings.
+pub(super) fn upgrade(settings: &Settings<'_>) -> Result<Vec<Guest>> {
     let mut machine = Machine::new(WITH_ESP, 2 * TIMEOUT, built("upgrade")?);
     machine.count_instructions();
-    machine.tests(&listed(&machine.program)?, &[ENCRYPTED], filter)
+    let mut guests = machine.tests(&listed(&machine.program)?, &[ENCRYPTED], settings.filter)?;
+    guests.retain(|(name, _)| {
+        settings.extent == Extent::Suites || !name.ends_with("packet_by_packet")
+    });
+    Ok(guests)
 }
 
 /// The tests of Docker's swarm. They share their hosts, so they share a machine and count as one.

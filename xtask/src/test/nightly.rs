@@ -7,8 +7,15 @@ use super::{Options, Which, upgrade};
 /// The variables with the seeds of property tests and of generated tests. Both are 1 in all other runs.
 const SEEDS: [&str; 2] = ["PROPTEST_RNG_SEED", "OVERLAY_SEED"];
 
-/// The suites that have generated tests. `engines` also has the generated days.
-const WITH_NEW_SEEDS: [Which; 4] = [Which::Unit, Which::Program, Which::Netns, Which::Engines];
+/// The suites that have generated tests, tests that the gate leaves out, or that profit from the assertions of the debug build.
+const OF_THE_GATE: [Which; 6] = [
+    Which::Unit,
+    Which::Program,
+    Which::Netns,
+    Which::Services,
+    Which::Engines,
+    Which::Upgrade,
+];
 
 const WITH_FURTHER_KERNELS: [Which; 3] = [Which::Vm, Which::Arm64, Which::Cards];
 
@@ -19,7 +26,7 @@ pub(super) fn runs(options: &Options) -> Vec<Options> {
         from: from.to_owned(),
         ..options.clone()
     };
-    let of_today = WITH_NEW_SEEDS.into_iter().chain(WITH_FURTHER_KERNELS);
+    let of_today = OF_THE_GATE.into_iter().chain(WITH_FURTHER_KERNELS);
     let mut runs: Vec<Options> = of_today.map(|it| run(it, upgrade::LATEST)).collect();
     runs.extend(upgrade::OLDER.map(|from| run(Which::Upgrade, from)));
     let packaged = upgrade::OLDER

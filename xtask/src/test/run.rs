@@ -13,7 +13,7 @@ use super::{
     Options, Which, guests, nextest, quick,
     record::Records,
     report::{Report, Test},
-    suite::{Extent, MESH, Needs, Settings, Suite},
+    suite::{Extent, LOGGING, MESH, Needs, Settings, Suite},
     summary::{Phase, Summary},
     upgrade,
 };
@@ -136,6 +136,7 @@ pub(super) fn run(
         && options.filter.is_none()
         && is_privileged
         && unavailable.is_empty()
+        && report.is_success()
     {
         let missing = quick::FEATURES.iter().find(|part| !report.has(part));
         ensure!(
@@ -241,7 +242,7 @@ fn prepare(
     files::remove_directory(&Records::directory())?;
     let mut needs = Needs::default();
     if let Some(directory) = release.and_then(|it| it.binaries.agent.parent()) {
-        needs.files.push((binaries::PACKAGED, directory.to_owned()));
+        needs.files.push((binaries::VARIABLE, directory.to_owned()));
     }
     let mut guests = BTreeMap::new();
     for suite in suites {
@@ -279,6 +280,7 @@ fn filterset(suites: &[Suite], options: &Options, left_out: &[&str]) -> String {
     parts.extend(left_out.map(|beginning| {
         format!("not ((binary(=upgrade) | binary(=lifecycle)) & test(/^{beginning}/))")
     }));
+    parts.extend(options.full.then(|| format!("not test(={LOGGING})")));
     match &options.filter {
         // `\u{…}` keeps every character a part of the name.
         Some(filter) => parts.push(format!("test(~{})", filter.escape_unicode())),

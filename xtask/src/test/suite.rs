@@ -32,7 +32,8 @@ pub(super) const DEFAULT_KERNELS: [&str; 2] = ["6.1", "6.12"];
 pub(super) const TOO_OLD: &str = "5.10";
 
 /// The test of `cargo xtask build-ebpf --log`.
-const LOGGING: &str = "program_log::a_dropped_packet_and_a_passed_one_are_in_the_agents_log";
+pub(super) const LOGGING: &str =
+    "program_log::a_dropped_packet_and_a_passed_one_are_in_the_agents_log";
 
 /// The variable with a folder of the programs of Docker 29 or later, which Debian does not have.
 const NEW_DOCKER: &str = "OVERLAY_NEW_DOCKER";
@@ -61,7 +62,7 @@ pub(super) struct Settings<'a> {
     pub(super) extent: Extent,
     /// Records each kernel's treatment of the programs, instead of comparing it.
     pub(super) records: bool,
-    /// What users install, if the run has built it. Otherwise the tests with Docker get a package of the debug build.
+    /// What users install, if the run has built it. Otherwise the tests get the debug build, and a package of that.
     pub(super) release: Option<&'a Release>,
 }
 
@@ -124,18 +125,9 @@ impl Suite {
         )
     }
 
-    /// Whether it tests the programs of the package, where a run has them.
+    /// Whether it runs the programs, so that the gate needs the package for it.
     pub(super) fn takes_release(self) -> bool {
-        matches!(
-            self,
-            Self::Upgrade
-                | Self::Package
-                | Self::Firewalls
-                | Self::Apps
-                | Self::Engines(_)
-                | Self::Stacks(_)
-                | Self::DockerSwarm(..)
-        )
+        self.needs_agent() || self == Self::Package
     }
 
     /// The options by which cargo builds its test programs.
@@ -261,8 +253,7 @@ impl Suite {
         match self {
             // That takes the compiler for eBPF.
             Self::Netns
-                if settings.extent != Extent::Quick
-                    && filter.is_none_or(|it| LOGGING.contains(it)) =>
+                if filter.map_or(settings.extent == Extent::Suites, |it| LOGGING.contains(it)) =>
             {
                 needs
                     .files
@@ -283,7 +274,7 @@ impl Suite {
                         upgrade::packages(from, tooling)?.deb,
                     ));
                 }
-                needs.guests.extend(guests::upgrade(filter)?);
+                needs.guests.extend(guests::upgrade(settings)?);
             }
             Self::Firewalls => {
                 let debian = RootfsBuilder(tooling.install());

@@ -76,6 +76,10 @@ pub(super) fn programs(commit: &str) -> Result<PathBuf> {
     cargo
         .current_dir(&source)
         .args(["xtask", "build"])
+        // The tests need its behaviour and its formats, and not its speed. Optimised, it takes three times as long to build.
+        .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0")
+        .env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16")
+        .env("CARGO_PROFILE_RELEASE_LTO", "off")
         .env_remove("CARGO_TARGET_DIR");
     process::step(&format!("building release {commit}"), cargo)?;
     Binaries::within(&built)?;
