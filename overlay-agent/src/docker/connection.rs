@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use overlay_docker::engine::Engine;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -12,7 +13,8 @@ pub(super) struct Connection(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
-    is_up: bool,
+    /// Present while Docker's events arrive.
+    engine: Option<Engine>,
     /// When dockerd was last unreachable; at first, when the agent started.
     down_at: Instant,
 }
@@ -20,14 +22,15 @@ struct State {
 impl Connection {
     pub(super) fn new(started: Instant) -> Self {
         Self(Mutex::new(State {
-            is_up: false,
+            engine: None,
             down_at: started,
         }))
     }
 
-    /// Whether Docker's events arrive.
-    pub(super) fn is_up(&self) -> bool {
-        self.0.lock().is_up
+    /// Docker, while its events arrive. A call of the driver uses this: for a new connection, dockerd would run several programs
+    /// to answer `GET /version`.
+    pub(super) fn engine(&self) -> Option<Engine> {
+        self.0.lock().engine.clone()
     }
 
     /// How long dockerd has been reachable at most.
@@ -35,14 +38,14 @@ impl Connection {
         self.0.lock().down_at.elapsed()
     }
 
-    pub(super) fn set_up(&self) {
-        self.0.lock().is_up = true;
+    pub(super) fn set_up(&self, engine: Engine) {
+        self.0.lock().engine = Some(engine);
     }
 
     /// The connection has ended, or an attempt has failed.
     pub(super) fn set_down(&self) {
         *self.0.lock() = State {
-            is_up: false,
+            engine: None,
             down_at: Instant::now(),
         };
     }

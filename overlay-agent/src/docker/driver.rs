@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use overlay_api::{ApiError, refusals, types::AttachRequest};
 use overlay_docker::{
     NETWORK_OPTION,
+    engine::{Engine, EngineError},
     message::{
         Address, AllocateNetwork, CreateEndpoint, CreateNetwork, Created, DeleteNetwork,
         EndpointCall, Interface, InterfaceName, Join, Joined, Pool, ProgramExternalConnectivity,
@@ -95,6 +96,14 @@ impl DockerDriver {
         self.announcements.notify();
         // The first one forms the swarm.
         self.records.compare_swarm.notify_one();
+    }
+
+    /// Docker's API, also before the agent has noticed that it is back.
+    pub(super) async fn engine(&self) -> Result<Engine, EngineError> {
+        match self.connection.engine() {
+            Some(engine) => Ok(engine),
+            None => Engine::connect(&self.agent.settings.docker.engine).await,
+        }
     }
 
     /// The data plane. Waits for it while the agent rejoins its swarm.

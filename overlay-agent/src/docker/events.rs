@@ -32,7 +32,7 @@ pub(super) async fn run(driver: Arc<DockerDriver>) {
                 }
                 note_proxy(&driver.agent.settings).await;
                 was_connected = true;
-                driver.connection.set_up();
+                driver.connection.set_up(engine.clone());
                 Box::pin(run_connected(&driver, &engine)).await
             }
             Err(error) => error,

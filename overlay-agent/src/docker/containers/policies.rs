@@ -104,7 +104,7 @@ impl Labelled {
 /// The policy of a new endpoint in a container's namespace, until its labels are read.
 pub(in crate::docker) async fn pending(driver: &DockerDriver, namespace: &Path) -> EndpointPolicy {
     let labelled = &driver.labelled;
-    let is_connected = driver.connection.is_up();
+    let is_connected = driver.connection.engine().is_some();
     let limit = if is_connected { TIMEOUTS.0 } else { TIMEOUTS.1 };
     let expects_rules = match timeout(limit, may_have_rules(driver, namespace)).await {
         Ok(Ok(may_have)) => may_have,
@@ -123,7 +123,7 @@ fn has_policies(driver: &DockerDriver) -> bool {
 }
 
 async fn may_have_rules(driver: &DockerDriver, namespace: &Path) -> Result<bool, EngineError> {
-    let engine = Engine::connect(&driver.agent.settings.docker.engine).await?;
+    let engine = driver.engine().await?;
     if driver
         .labelled
         .list(&engine)

@@ -43,29 +43,24 @@ impl Starting {
         namespace: &Path,
         vni: Vni,
     ) -> Option<Self> {
-        if !driver.connection.is_up() {
-            return None;
-        }
+        let engine = driver.connection.engine()?;
         let namespace = namespace.to_owned();
         let id = spawn_blocking(move || container_in(&namespace))
             .await
             .ok()??;
-        timeout(TIMEOUT, Self::read(driver, &id, vni)).await.ok()?
+        timeout(TIMEOUT, Self::read(driver, &engine, &id, vni))
+            .await
+            .ok()?
     }
 
-    async fn read(driver: &DockerDriver, id: &str, vni: Vni) -> Option<Self> {
-        let engine = Engine::connect(&driver.agent.settings.docker.engine)
-            .await
-            .ok()?;
+    async fn read(driver: &DockerDriver, engine: &Engine, id: &str, vni: Vni) -> Option<Self> {
         let listed = engine.listed(id).await.ok()??;
         // A running one is joining another network, and may share its namespace.
         if ["running", "paused"].contains(&listed.state.as_str()) {
             return None;
         }
-        let policy = policy(driver, &engine, &listed, vni).await;
-        let networks = Networks::of(driver, &engine, &listed.endpoints)
-            .await
-            .ok()?;
+        let policy = policy(driver, engine, &listed, vni).await;
+        let networks = Networks::of(driver, engine, &listed.endpoints).await.ok()?;
         // The names of legacy links have a second slash.
         let mut names = listed.names.iter().map(|name| name.trim_start_matches('/'));
         let name = names.find(|name| !name.contains('/'))?.to_owned();

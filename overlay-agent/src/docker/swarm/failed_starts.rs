@@ -8,7 +8,7 @@
 //! A task that finds the network being created waits for it, which lets the exit go first. So the creation lasts until
 //! the failed starts of other tasks have ended.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use overlay_docker::engine::{Engine, EngineError};
@@ -20,8 +20,8 @@ use tracing::debug;
 const LIMIT: Duration = Duration::from_secs(5);
 
 /// Waits for the starts on one of Docker's networks, which fail because it does not exist yet.
-pub(super) async fn wait(socket: &Path, network: &str) {
-    match timeout(LIMIT, inspect_tasks(socket, network)).await {
+pub(super) async fn wait(engine: &Engine, network: &str) {
+    match timeout(LIMIT, inspect_tasks(engine, network)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => debug!(
             network,
@@ -34,8 +34,7 @@ pub(super) async fn wait(socket: &Path, network: &str) {
 
 /// An inspection takes the container's lock. So the first one returns after a start, and the second after its exit has
 /// been handled.
-async fn inspect_tasks(socket: &Path, network: &str) -> Result<(), EngineError> {
-    let engine = Engine::connect(socket).await?;
+async fn inspect_tasks(engine: &Engine, network: &str) -> Result<(), EngineError> {
     let tasks = engine.unstarted(network).await?;
     // One of them is the task that creates the network.
     if tasks.len() > 1 {

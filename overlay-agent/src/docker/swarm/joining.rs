@@ -5,7 +5,7 @@
 use std::{future::pending, time::Duration};
 
 use overlay_api::ApiError;
-use overlay_docker::engine::{Engine, EngineError, EngineNetwork};
+use overlay_docker::engine::{EngineError, EngineNetwork};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::membership::wait_until_member;
@@ -103,7 +103,7 @@ pub(super) fn is_rejecting(driver: &DockerDriver) -> bool {
 
 /// A manager with a network from before dockerd's start may have been restored, and `--force-new-cluster` does not wait long for its tasks.
 async fn may_join(driver: &DockerDriver, network: &str) -> Result<bool, EngineError> {
-    let engine = Engine::connect(&driver.agent.settings.docker.engine).await?;
+    let engine = driver.engine().await?;
     if !engine.local_node().await?.is_manager {
         return Ok(true);
     }

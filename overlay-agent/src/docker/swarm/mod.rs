@@ -83,8 +83,8 @@ pub(super) async fn create_network(
     if waited != Waited::Joining {
         waited.or_refuse(driver)?;
     }
-    if driver.connection.is_up() {
-        failed_starts::wait(&driver.agent.settings.docker.engine, &call.id).await;
+    if let Some(engine) = driver.connection.engine() {
+        failed_starts::wait(&engine, &call.id).await;
     }
     driver.save_network(call)
 }
