@@ -215,9 +215,11 @@ pub mod map {
     pub const DIRECT_SUBNET: &str = "DIRECT_SUBNET";
     /// `PathKey` → `Path`: how their packets reach each peer. The pin keeps its released name.
     pub const DIRECT_ROUTE: &str = "DIRECT_PATH";
+    /// Ring buffer of `Stall`: their connections that get no answer.
+    pub const DIRECT_STALL: &str = "DIRECT_STALL";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 58] = [
+    pub const ALL: [&str; 59] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -276,6 +278,7 @@ pub mod map {
         DIRECT_SUBNET,
         DIRECT_ROUTE,
         REPLY_PATH,
+        DIRECT_STALL,
     ];
 }
 

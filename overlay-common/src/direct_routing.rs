@@ -2,6 +2,8 @@
 //!
 //! The agent sends a [`Probe`] for each subnet and peer. The peer's program returns it, and this node's program then renews the
 //! [`Path`]. A path that is not renewed expires, whatever has failed.
+//!
+//! A firewall may pass the probes and still drop connections. So the programs report each [`Stall`], and the agent may suspend a path.
 
 use crate::{
     address::{Address, Mac},
@@ -41,6 +43,7 @@ shared! {
     pub struct Path [24] {
         /// The Ethernet destination and source.
         pub macs: [Mac; 2],
+        /// 0 suspends the path. The peer's probes are not returned either, so that both directions take the tunnel.
         pub ifindex: u32,
         /// Random, so that only the receiver of a probe can return it.
         pub nonce: [u8; 4],
@@ -59,6 +62,18 @@ shared! {
         pub from: Address,
         /// That of its peer.
         pub to: Address,
+    }
+
+    /// A record of `DIRECT_STALL`: a packet of a container's socket that gets no answer, whichever path it takes.
+    pub struct Stall [56] {
+        pub source: Address,
+        pub destination: Address,
+        /// The underlay address of the destination's node.
+        pub peer: Address,
+        /// Source and destination port, as in the packet.
+        pub ports: [u8; 4],
+        /// The socket's retransmission timeouts in a row.
+        pub timeouts: u32,
     }
 }
 

@@ -20,6 +20,7 @@ use overlay_tests::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 const LENGTHS: [usize; 3] = [1, 1400, 300_000];
 const NO_REPLY: &str = "probes do not return";
+const UNANSWERED: &str = "got no answer without the tunnel";
 const SWITCH: &str = "192.0.2.200";
 
 /// A container with both families on each host.
@@ -461,4 +462,156 @@ fn nothing_bypasses_the_hosts_ipsec_policy() {
         link::received(scene.member(1), "eth0").expect("a count"),
         before
     );
+}
+
+/// A hypervisor's firewall with these rules. The probes pass it.
+fn filter_the_link(scene: &Scene, chain: &str) {
+    let switch = scene.switch();
+    switch
+        .sysctl("net.bridge.bridge-nf-call-iptables", "1")
+        .expect("br_netfilter");
+    switch
+        .exec(
+            "nft",
+            &[&format!(
+                "table ip hypervisor {{ chain vms {{ {chain}; }}; }}"
+            )],
+        )
+        .expect("a firewall");
+}
+
+fn a_connection_gets_the_tunnel(chain: &str) {
+    let scene = Scene::new(Families::V4, &["a", "b"]);
+    let server = (scene.members[1].1[0], 5432);
+    let listener = scene.member(1).listen(server).expect("a server");
+
+    // Other traffic keeps the pair of containers in the flow cache.
+    scene.under_traffic(|| {
+        filter_the_link(&scene, chain);
+        let client = scene
+            .member(0)
+            .connect(server, TIMEOUT)
+            .expect("a connection");
+        let (server, source) = listener.accept().expect("a client");
+        Connection {
+            client,
+            server,
+            source,
+        }
+        .exchange_bytes(10_000)
+        .expect("an exchange");
+    });
+
+    let said = [reasons(&scene.swarm[0], "b"), reasons(&scene.swarm[1], "a")];
+    let place = said.iter().position(|it| it.concat().contains(UNANSWERED));
+    let findings = scene.swarm[place.expect("a reason")]
+        .findings(&[])
+        .expect("checks");
+    assert!(
+        findings.concat().contains("port rules and NAT"),
+        "{findings:?}"
+    );
+    scene
+        .switch()
+        .exec("nft", &["delete table ip hypervisor"])
+        .expect("no firewall");
+    // A busy machine may have reached the second pause.
+    eventually(3 * TIMEOUT, "the pause ends", || scene.is_direct(1));
+}
+
+#[test]
+fn a_port_rule_on_the_link_gets_the_tunnel() {
+    a_connection_gets_the_tunnel(
+        "type filter hook forward priority 0; ct state established accept; tcp dport 5432 drop",
+    );
+}
+
+#[test]
+fn a_rule_for_the_replies_gets_the_tunnel() {
+    a_connection_gets_the_tunnel("type filter hook forward priority 0; tcp sport 5432 drop");
+}
+
+#[test]
+fn nat_on_the_link_gets_the_tunnel() {
+    a_connection_gets_the_tunnel(
+        "type nat hook postrouting priority 100; ip saddr 10.1.0.0/24 snat to 192.0.2.200",
+    );
+}
+
+#[test]
+fn a_container_that_does_not_answer_is_no_fault_of_the_path() {
+    let scene = Scene::new(Families::V4, &["a", "b"]);
+    let closed =
+        "table ip own { chain input { type filter hook input priority 0; tcp dport 81 drop; }; }";
+    scene.member(1).exec("nft", &[closed]).expect("a firewall");
+    let attempt = |address: IpAddr| {
+        let connected = scene
+            .member(0)
+            .connect((address, 81), Duration::from_millis(1200));
+        connected.expect_err("no answer");
+        reasons(&scene.swarm[0], "b").concat().contains(DIRECT)
+    };
+    let server = scene.members[1].1[0];
+
+    assert!((0..4).all(|_| attempt([10, 1, 0, 200].into())));
+    eventually(TIMEOUT, "the tunnel is tried", || !attempt(server));
+    eventually(TIMEOUT, "the path is cleared", || attempt(server));
+    assert!((0..6).all(|_| attempt(server)));
+}
+
+/// Puts `upper` above the NIC of the second host, and gives it that host's addresses.
+fn stack_on_the_nic(scene: &Scene, commands: &[&str]) {
+    let host = scene.swarm[1].namespace();
+    host.ip(commands).expect("an upper device");
+    let moved = [
+        "address flush dev eth0",
+        "address add 192.0.2.2/24 dev upper",
+        "link set upper up",
+    ];
+    host.ip(&moved).expect("an address");
+}
+
+#[test]
+fn a_bridge_that_shows_its_frames_to_the_hosts_firewall_gets_the_tunnel() {
+    let scene = Scene::new(Families::V4, &["a", "b"]);
+    let host = scene.swarm[1].namespace();
+    let filter = |value| {
+        for family in ["iptables", "ip6tables"] {
+            host.sysctl(&format!("net.bridge.bridge-nf-call-{family}"), value)
+                .expect("br_netfilter");
+        }
+    };
+    filter("1");
+    stack_on_the_nic(
+        &scene,
+        &["link add upper type bridge", "link set eth0 master upper"],
+    );
+
+    await_reason(&scene.swarm[1], "a", "bridge upper passes them to iptables");
+    await_reason(&scene.swarm[0], "b", NO_REPLY);
+    assert!(!scene.is_direct(1));
+
+    filter("0");
+    scene.await_paths(DIRECT);
+    assert!(scene.is_direct(1));
+}
+
+#[test]
+fn the_programs_run_once_above_a_virtual_function() {
+    let scene = Scene::new(Families::V4, &["a", "b"]);
+    stack_on_the_nic(
+        &scene,
+        &["link add upper link eth0 type macvlan mode passthru nopromisc"],
+    );
+
+    let filters = || {
+        scene.swarm[1]
+            .namespace()
+            .exec("bpftool", &words("net show dev eth0"))
+            .expect("a list")
+    };
+    eventually(TIMEOUT, "the lower device has no program", || {
+        !filters().contains("from_underlay")
+    });
+    eventually(TIMEOUT, "direct routing works", || scene.is_direct(1));
 }

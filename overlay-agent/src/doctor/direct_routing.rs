@@ -60,6 +60,12 @@ fn remedy(obstacle: &Obstacle) -> Option<&'static str> {
         Obstacle::NoReply => Some(
             "let the subnet pass between the nodes without connection tracking, and run `overlay doctor` on the other node, which needs 0.6.0 or later",
         ),
+        Obstacle::Bridge(_) => Some(
+            "use an interface outside a bridge for the cluster, or remove the network's option direct-routing",
+        ),
+        Obstacle::Unanswered { .. } => Some(
+            "if it recurs, exempt the subnet from port rules and NAT between the nodes, or remove the network's option direct-routing",
+        ),
         Obstacle::Failed(_) => {
             Some("correct that error, or use the option direct-routing on fewer networks")
         }

@@ -64,7 +64,7 @@ fn advice(shared: &Shared) -> Option<String> {
     } else {
         format!("run `overlay network update --opt direct-routing {name}` on a manager")
     };
-    has_neighbour.then(|| format!("for faster TCP to the nodes on this link, {how}"))
+    has_neighbour.then(|| format!("for faster TCP to the nodes on this link, {how}, unless a firewall or NAT lies between them"))
 }
 
 fn judge(card: &Nic, port: u16, is_beside_docker: bool) -> Option<Check> {

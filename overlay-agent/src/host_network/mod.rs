@@ -1,6 +1,7 @@
 //! The host's network: the devices, rules and settings that the agent creates, and the underlay that it reads.
 
 pub(crate) mod boot;
+pub(crate) mod bridge_filter;
 #[cfg(test)]
 mod datapath_tests;
 pub(crate) mod descriptors;

@@ -178,7 +178,13 @@ impl Underlay for KernelUnderlay {
                 error,
             )
         })?;
-        let asked = links.iter().filter(|link| receives_client_traffic(link));
+        let passing: BTreeSet<u32> = links
+            .iter()
+            .filter_map(|it| taken_over(it, &links))
+            .collect();
+        let asked = links
+            .iter()
+            .filter(|link| receives_client_traffic(link) && !passing.contains(&link.ifindex));
         Ok(asked.map(device).collect())
     }
 
@@ -253,11 +259,19 @@ fn within_ipsec(mtu: u32, added: u32, destination: IpAddr) -> u32 {
 }
 
 /// Whether the host's stack receives packets from other hosts on this device. Members of a bridge or bond pass
-/// everything to their master.
+/// everything to their master. So does a virtual function below `hv_netvsc` or `net_failover`, whose master has no kind.
 fn receives_client_traffic(link: &Link) -> bool {
     link.is_up()
         && !link.flags.contains(LinkFlags::Loopback)
-        && link.port_of.as_deref().is_none_or(|kind| kind == "vrf")
+        && (link.master.is_none() || link.port_of.as_deref() == Some("vrf"))
+}
+
+/// The device whose frames all go to `upper`. A macvlan device only has the address of its lower device in the mode `passthru`.
+fn taken_over(upper: &Link, links: &[Link]) -> Option<u32> {
+    let is_macvlan = upper.kind.as_deref() == Some("macvlan") && upper.peer_namespace_id.is_none();
+    let lower = upper.peer_ifindex.filter(|_| is_macvlan)?;
+    let has_address = |it: &Link| it.ifindex == lower && it.mac == upper.mac;
+    links.iter().any(has_address).then_some(lower)
 }
 
 /// The path MTU to a node, in bytes. Anyone can forge the ICMP errors from which the kernel learns it. On IPv4, where
@@ -287,6 +301,19 @@ fn failed(operation: &'static str, address: IpAddr, error: netlink::Error) -> Op
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_device_with_a_master_receives_nothing_unless_that_is_a_vrf() {
+        let mut link = Socket::open().unwrap().link_by_index(1).unwrap();
+        link.flags = LinkFlags::Up;
+        assert!(receives_client_traffic(&link));
+
+        link.master = Some(2);
+        for (kind, receives) in [(None, false), (Some("bond"), false), (Some("vrf"), true)] {
+            link.port_of = kind.map(str::to_owned);
+            assert_eq!(receives_client_traffic(&link), receives, "{kind:?}");
+        }
+    }
 
     #[test]
     fn host_ipsec_overhead_keeps_the_minimum_ipv6_mtu() {

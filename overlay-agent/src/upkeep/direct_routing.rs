@@ -1,6 +1,6 @@
 //! Probes the paths of direct routing, and keeps its maps. Without this task, all paths expire and packets take the tunnel.
 //!
-//! Input: time. Output: probes, and each peer's path for `overlay status`.
+//! Input: time, and the connections that get no answer. Output: probes, and each peer's path for `overlay status`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,10 @@ use ipnet::IpNet;
 use overlay_config::Cluster;
 use overlay_datapath::{
     bpf::{DirectRoute, DirectRoutes},
-    control::planner::direct_routing::{self, DirectSubnet, Obstacle},
+    control::{
+        fallback::Fallback,
+        planner::direct_routing::{self, DirectSubnet, Obstacle},
+    },
 };
 use overlay_kernel::netlink::{self, NeighbourState, Socket};
 use overlay_model::{Desired, MacAddress, chain};
@@ -23,7 +26,7 @@ use tokio::{task, time::sleep};
 use tracing::{debug, info};
 
 use crate::{
-    host_network::{frames::FrameSocket, routes_into},
+    host_network::{bridge_filter::filtering_bridge, frames::FrameSocket, routes_into},
     shared::{PeerPaths, Shared},
     supervisor::TaskError,
 };
@@ -32,6 +35,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A new path counts as failed after this long. The peer may hear of the network later than this node.
 const GRACE: Duration = Duration::from_secs(5);
+
+/// The pause between the probes of a path that fails is this fraction of the time for which it has, up to a limit.
+const BACKOFF: (u32, Duration) = (4, Duration::from_secs(30));
 
 /// A host may have very many routes, so they are not read for each round.
 const ROUTES_KEPT: Duration = Duration::from_secs(5);
@@ -43,6 +49,8 @@ pub(super) async fn probe(shared: Arc<Shared>) -> Result<(), TaskError> {
         frames: None,
         host_routes: None,
         since: BTreeMap::new(),
+        failing: BTreeMap::new(),
+        fallbacks: BTreeMap::new(),
     };
     loop {
         let desired = prober.shared.desired();
@@ -64,8 +72,11 @@ struct Prober {
     is_idle: bool,
     frames: Option<FrameSocket>,
     host_routes: Option<HostRoutes>,
-    /// When each path that has never worked was first wanted.
+    /// When each path was first wanted, or resumed after a pause, until it works.
     since: BTreeMap<(IpNet, IpAddr), Instant>,
+    /// The paths whose probes do not return: since when, and when the last one was sent.
+    failing: BTreeMap<(IpNet, IpAddr), [Instant; 2]>,
+    fallbacks: BTreeMap<IpAddr, Fallback>,
 }
 
 /// The host's routes that overlap some subnets.
@@ -98,14 +109,20 @@ impl Prober {
         wanted: &[(DirectSubnet, IpAddr)],
     ) -> Result<Vec<Result<(), Obstacle>>> {
         let host_routes = self.host_routes(subnets)?;
+        let (mut socket, mut links) = (Socket::open()?, BTreeMap::new());
+        let bridge = underlay_bridge(&self.shared, &mut socket).map(Obstacle::Bridge);
+        let check = |it: &DirectSubnet| match &bridge {
+            Some(obstacle) => Err(obstacle.clone()),
+            None => it.check(desired, &host_routes),
+        };
         let mut usable = subnets.to_vec();
-        usable.retain(|it| it.check(desired, &host_routes).is_ok());
+        usable.retain(|it| check(it).is_ok());
         let mut tables = DirectRoutes::open(&self.shared.pins)?;
         self.is_idle = !tables.set_subnets(&usable)? && subnets.is_empty();
+        self.note_stalls(&tables, wanted)?;
 
-        let (mut socket, mut links) = (Socket::open()?, BTreeMap::new());
         let route = |&(subnet, peer): &(DirectSubnet, IpAddr)| {
-            subnet.check(desired, &host_routes)?;
+            check(&subnet)?;
             let (ifindex, macs) = links
                 .entry(peer)
                 .or_insert_with(|| link_to(&self.shared, &mut socket, peer))
@@ -119,30 +136,84 @@ impl Prober {
         };
         let routes: Vec<Result<_, Obstacle>> = wanted.iter().map(route).collect();
         tables.retain(routes.iter().flatten())?;
-        let outcomes = routes
-            .into_iter()
-            .map(|route| match self.probe(&mut tables, &route?) {
-                Ok(true) => Ok(()),
-                Ok(false) => Err(Obstacle::NoReply),
-                Err(error) => Err(Obstacle::Failed(chain(&*error))),
-            });
+        let failing = mem::take(&mut self.failing);
+        let outcomes = routes.into_iter().map(|route| {
+            let route = route?;
+            let failing = failing.get(&(route.subnet.subnet, route.nodes[1]));
+            self.probe(&mut tables, &route, failing.copied())
+                .unwrap_or_else(|error| Err(Obstacle::Failed(chain(&*error))))
+        });
         Ok(outcomes.collect())
     }
 
-    /// Returns whether earlier probes have opened the path.
-    fn probe(&mut self, maps: &mut DirectRoutes, route: &DirectRoute) -> Result<bool> {
+    /// Connections to an address that no container has do not count: every task that ends leaves some.
+    fn note_stalls(
+        &mut self,
+        maps: &DirectRoutes,
+        wanted: &[(DirectSubnet, IpAddr)],
+    ) -> Result<()> {
+        let (now, stalls) = (Instant::now(), maps.stalls()?);
+        let peers: BTreeSet<IpAddr> = wanted.iter().map(|(_, peer)| *peer).collect();
+        self.fallbacks.retain(|peer, fallback| {
+            fallback.expire(now);
+            peers.contains(peer)
+        });
+        let is_static = matches!(self.shared.settings.cluster, Cluster::Static(_));
+        let (zone, paths) = (self.shared.names.zone(), self.shared.peer_paths.lock());
+        for (peer, stall) in stalls {
+            let to = stall.destination.ip();
+            let mut subnets = wanted.iter().filter(|(_, it)| *it == peer);
+            if let Some((of, _)) = subnets.find(|(it, _)| it.subnet.contains(&to))
+                && (is_static || zone.is_taken(of.vni, to))
+            {
+                let is_direct = paths.get(&(of.subnet, peer)) == Some(&Ok(()));
+                self.fallbacks
+                    .entry(peer)
+                    .or_default()
+                    .note(stall, is_direct, now);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether earlier probes have opened the path. `failing` is its former entry in [`Self::failing`].
+    fn probe(
+        &mut self,
+        maps: &mut DirectRoutes,
+        route: &DirectRoute,
+        failing: Option<[Instant; 2]>,
+    ) -> Result<Result<(), Obstacle>> {
+        let (now, peer) = (Instant::now(), route.nodes[1]);
+        if let Some(obstacle) = self.fallbacks.get(&peer).and_then(|it| it.obstacle(now)) {
+            maps.suspend(route, rand::random())?;
+            return Ok(Err(obstacle));
+        }
+        let (is_open, frame) = maps.prepare(route, rand::random())?;
+        if is_open {
+            return self.send(route, &frame).map(Ok);
+        }
+        let [since, mut sent] = failing.unwrap_or([now; 2]);
+        if now - sent >= BACKOFF.1.min((now - since) / BACKOFF.0) {
+            self.send(route, &frame)?;
+            sent = now;
+        }
+        self.failing
+            .insert((route.subnet.subnet, peer), [since, sent]);
+        Ok(Err(Obstacle::NoReply))
+    }
+
+    fn send(&mut self, route: &DirectRoute, probe: &[u8]) -> Result<()> {
         let frames = match &mut self.frames {
             Some(frames) => frames,
             none @ None => {
                 none.insert(FrameSocket::open().context("could not open a packet socket")?)
             }
         };
-        let (is_open, frame) = maps.prepare(route, rand::random())?;
         // A full queue drops a probe like any other packet.
-        if let Err(error) = frames.send(route.ifindex, &frame) {
+        if let Err(error) = frames.send(route.ifindex, probe) {
             debug!(%error, peer = %route.nodes[1], "could not send a probe for direct routing");
         }
-        Ok(is_open)
+        Ok(())
     }
 
     fn host_routes(&mut self, subnets: &[DirectSubnet]) -> Result<Vec<IpNet>, netlink::Error> {
@@ -167,10 +238,9 @@ impl Prober {
             mem::take(&mut self.since),
         );
         for (key @ (subnet, peer), path) in &mut paths {
-            let began = if before.contains_key(key) {
-                since.get(key).copied()
-            } else {
-                Some(Instant::now())
+            let began = match before.get(key) {
+                None | Some(Err(Obstacle::Unanswered { .. })) => Some(Instant::now()),
+                Some(_) => since.get(key).copied(),
             };
             if let Some(began) =
                 began.filter(|it| it.elapsed() < GRACE && *path == Err(Obstacle::NoReply))
@@ -208,6 +278,20 @@ fn peers(shared: &Shared, desired: &Desired, of: &DirectSubnet) -> Vec<IpAddr> {
             .is_some_and(|it| it.iter().any(is_used))
     });
     nodes.map(|node| node.address).collect()
+}
+
+/// A bridge on the way to other nodes whose frames pass the host's firewall.
+fn underlay_bridge(shared: &Shared, socket: &mut Socket) -> Option<String> {
+    let summary = shared.summary();
+    let devices: BTreeSet<u32> = summary
+        .underlay_routes
+        .values()
+        .map(|it| it.ifindex)
+        .collect();
+    // `link_to` reports an interface that cannot be read.
+    devices
+        .into_iter()
+        .find_map(|it| filtering_bridge(socket, it).ok()?)
 }
 
 /// The interface to a peer, with its own Ethernet address and the peer's.

@@ -11,6 +11,7 @@ pub(super) const FEATURES: &[&str] = &[
     "a_busy_flow_reaches_the_next_holder",
     "crosses_an_ipv4_link_without_a_tunnel",
     "a_router_and_a_source_check",
+    "a_port_rule_on_the_link",
     "a_strict_output_chain_loses_no_gso",
     "even_segments_to_the_outside",
     // Protection.

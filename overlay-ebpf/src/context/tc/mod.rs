@@ -8,7 +8,7 @@ use aya_ebpf::{
         BPF_F_ADJ_ROOM_ENCAP_L2_ETH, BPF_F_ADJ_ROOM_ENCAP_L3_IPV4, BPF_F_ADJ_ROOM_ENCAP_L3_IPV6,
         BPF_F_ADJ_ROOM_ENCAP_L4_UDP, BPF_F_ADJ_ROOM_FIXED_GSO, BPF_F_ADJ_ROOM_NO_CSUM_RESET,
         BPF_F_INGRESS, BPF_F_RECOMPUTE_CSUM, BPF_F_TUNINFO_IPV6, BPF_F_ZERO_CSUM_TX,
-        BPF_FIB_LKUP_RET_FRAG_NEEDED, BPF_FIB_LKUP_RET_SUCCESS, TC_ACT_SHOT,
+        BPF_FIB_LKUP_RET_FRAG_NEEDED, BPF_FIB_LKUP_RET_SUCCESS, BPF_TCP_SYN_SENT, TC_ACT_SHOT,
         bpf_adj_room_mode::BPF_ADJ_ROOM_MAC, bpf_redir_neigh, bpf_tunnel_key,
     },
     helpers::{
@@ -16,7 +16,7 @@ use aya_ebpf::{
         bpf_get_prandom_u32, bpf_redirect, bpf_redirect_neigh, bpf_redirect_peer,
         bpf_skb_adjust_room, bpf_skb_change_head, bpf_skb_change_proto, bpf_skb_change_tail,
         bpf_skb_change_type, bpf_skb_get_tunnel_key, bpf_skb_pull_data, bpf_skb_set_tunnel_key,
-        bpf_skb_store_bytes, bpf_skb_vlan_pop,
+        bpf_skb_store_bytes, bpf_skb_vlan_pop, bpf_tcp_sock,
     },
     programs::TcContext,
 };
@@ -155,6 +155,28 @@ impl Skb {
     #[inline(always)]
     pub(crate) fn priority(&self) -> u32 {
         self.get().priority
+    }
+
+    /// The retransmission timeouts in a row of the TCP socket that has sent the packet, once it has waited for about a second; else 0.
+    /// On a LAN, the first timeout of a SYN takes 1 s, and the first two of other segments take 0.6 s.
+    #[inline(always)]
+    pub(crate) fn timeouts(&self) -> u32 {
+        // SAFETY: the kernel sets the pointer, and checks each use of it.
+        let socket = unsafe { (&raw const self.get().__bindgen_anon_2.sk).read_volatile() };
+        if socket.is_null() {
+            return 0;
+        }
+        // SAFETY: the packet keeps its socket alive.
+        let tcp = unsafe { bpf_tcp_sock(socket) };
+        // SAFETY: the same.
+        let Some(tcp) = (unsafe { tcp.as_ref() }) else {
+            return 0;
+        };
+        match tcp.icsk_retransmits {
+            // SAFETY: the same.
+            1 if unsafe { (*socket).state } != BPF_TCP_SYN_SENT => 0,
+            timeouts => timeouts,
+        }
     }
 
     /// Payload bytes of each segment of a GSO packet, or 0.

@@ -62,9 +62,10 @@ pub(super) enum PacketClass {
     Vxlan,
 }
 
+/// Only the full path reports a stalled connection to [`direct`] routing.
 #[inline(always)]
 pub(super) fn classify_at_container(frame: &TcFrame) -> PacketClass {
-    if frame.0.has_mark_or_vlan() {
+    if frame.0.has_mark_or_vlan() || direct::is_stalled(frame) {
         PacketClass::Uncacheable
     } else {
         PacketClass::Plain

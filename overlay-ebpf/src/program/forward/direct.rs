@@ -3,7 +3,7 @@
 
 use overlay_common::{
     address::{Address, Mac},
-    direct_routing::{PathKey, Probe, REPLY, REQUEST, Subnet},
+    direct_routing::{PathKey, Probe, REPLY, REQUEST, Stall, Subnet},
     endpoint::EndpointKey,
     peer::Peer,
     reason::Reason,
@@ -70,6 +70,7 @@ pub(super) fn send(
     {
         return false;
     }
+    report_stall(frame, subnet, peer);
     let key = PathKey {
         gateway: subnet.gateway,
         peer: peer.remote,
@@ -87,6 +88,30 @@ pub(super) fn send(
     hints.gso = Gso::WithoutTunnel;
     *verdict = Verdict::redirect(peer.ifindex, walk);
     true
+}
+
+/// Not inlined, so that the verifier checks the following code only once.
+#[inline(never)]
+pub(in crate::program) fn is_stalled(frame: &TcFrame) -> bool {
+    frame.0.timeouts() != 0
+}
+
+#[inline(never)]
+fn report_stall(frame: &TcFrame, subnet: &Subnet, peer: &Peer) {
+    barrier();
+    let timeouts = frame.0.timeouts();
+    if timeouts != 0
+        && let Ok(Copied(ports)) = frame.0.copy(tcp_at(subnet))
+        && let Ok((source, destination)) = flow::addresses(frame, subnet.gateway.is_v4())
+    {
+        map::direct_routing::report(Stall {
+            source,
+            destination,
+            peer: peer.remote,
+            ports,
+            timeouts,
+        });
+    }
 }
 
 /// The peer would refuse the further addresses of an endpoint without a source check.
@@ -157,20 +182,21 @@ fn take_probe(frame: &mut TcFrame, subnet: &Subnet) -> Result<(), Reason> {
         .copy(tcp_at(subnet))
         .or(Err(Reason::DirectRefused))?;
     let probe: Probe = zerocopy::transmute!(bytes);
+    let key = |peer| PathKey {
+        gateway: subnet.gateway,
+        peer,
+    };
     if probe.ports == REPLY {
-        map::direct_routing::renew(
-            &PathKey {
-                gateway: subnet.gateway,
-                peer: probe.to,
-            },
-            probe.nonce,
-        );
+        map::direct_routing::renew(&key(probe.to), probe.nonce);
         return Err(Reason::Housekeeping);
     }
     if probe.ports != REQUEST {
         return Err(Reason::DirectRefused);
     }
-    if subnet.closed != 0 || map::peer::id_at(&probe.from, frame.0.ifindex()).is_none() {
+    if subnet.closed != 0
+        || map::peer::id_at(&probe.from, frame.0.ifindex()).is_none()
+        || map::direct_routing::is_suspended(&key(probe.from))
+    {
         return Err(Reason::Housekeeping);
     }
     let ethernet = frame.header::<Ethernet>(0)?;

@@ -1,25 +1,32 @@
 //! The maps and the probes of [direct routing](overlay_common::direct_routing).
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+};
 
-use aya::maps::{HashMap, LpmTrie, MapData};
+use aya::maps::{HashMap, LpmTrie, MapData, RingBuf};
 use etherparse::PacketBuilder;
 use ipnet::IpNet;
 use overlay_common::{
     abi::map,
     address::Address,
-    direct_routing::{LEASE, Path, PathKey, REQUEST, Subnet},
+    direct_routing::{self, LEASE, Path, PathKey, REQUEST, Subnet},
     route::BlockKey,
 };
 use overlay_model::MacAddress;
+use zerocopy::FromBytes as _;
 
 use super::{
     Error, Pins, clear_cache, codec::Codec, error::failed, flows::now, maps::open,
     table_map::TableMap as _,
 };
-use crate::control::planner::direct_routing::DirectSubnet;
+use crate::control::{fallback::Stall, planner::direct_routing::DirectSubnet};
 
 const HOPS: u8 = 64;
+
+/// As many as the ring holds. The programs may fill it as fast as it is read.
+const MAX_STALLS: usize = 2048;
 
 /// How the packets of a subnet reach a peer.
 #[derive(Clone, Copy, Debug)]
@@ -111,6 +118,31 @@ impl DirectRoutes {
             .map_err(failed("clear", map::DIRECT_ROUTE))
     }
 
+    /// Takes the stalls that the programs have reported, each with the underlay address of its peer.
+    pub fn stalls(&self) -> Result<Vec<(IpAddr, Stall)>, Error> {
+        let mut ring: RingBuf<MapData> = open(&self.pins, map::DIRECT_STALL)?;
+        let mut stalls = Vec::new();
+        while stalls.len() < MAX_STALLS
+            && let Some(record) = ring.next()
+        {
+            stalls.extend(direct_routing::Stall::read_from_bytes(&record).map(|it| stall_of(&it)));
+        }
+        Ok(stalls)
+    }
+
+    /// Makes both directions of a path take the tunnel, until it is [prepared](Self::prepare) again.
+    pub fn suspend(&mut self, route: &DirectRoute, nonce: [u8; 4]) -> Result<(), Error> {
+        let suspended = Path {
+            macs: Default::default(),
+            ifindex: 0,
+            nonce,
+            until: 0,
+        };
+        self.paths
+            .write(&route.key(), &suspended)
+            .map_err(failed("write", map::DIRECT_ROUTE))
+    }
+
     /// Adds a path with this nonce, unless it exists. Returns whether packets take it, and the frame of its next probe.
     pub fn prepare(
         &mut self,
@@ -139,6 +171,16 @@ impl DirectRoutes {
         };
         Ok((now()? < path.until, route.probe(path.nonce)))
     }
+}
+
+fn stall_of(record: &direct_routing::Stall) -> (IpAddr, Stall) {
+    let ports = u32::from_be_bytes(record.ports);
+    let stall = Stall {
+        source: SocketAddr::new(record.source.into(), (ports >> 16) as u16),
+        destination: SocketAddr::new(record.destination.into(), ports as u16),
+        timeouts: record.timeouts,
+    };
+    (record.peer.into(), stall)
 }
 
 impl DirectRoute {

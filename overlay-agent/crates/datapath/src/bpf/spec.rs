@@ -258,6 +258,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::of::<LpmTrie<MapData, BlockKey, Subnet>>(map::DIRECT_SUBNET),
         MapSpec::new::<PathKey, Path>(map::DIRECT_ROUTE, MapType::Hash),
         table_spec(Table::ReplyPath).sized(endpoints.saturating_mul(2)),
+        MapSpec::new::<(), ()>(map::DIRECT_STALL, MapType::RingBuf),
     ]
 }
 

@@ -275,6 +275,11 @@ impl Zone {
         self.names(vni).into_iter().flat_map(NetworkNames::taken)
     }
 
+    /// Whether an endpoint has this address.
+    pub fn is_taken(&self, vni: Vni, address: IpAddr) -> bool {
+        self.names(vni).is_some_and(|names| names.is_taken(address))
+    }
+
     /// The managers' view that it reflects; empty in a static cluster.
     pub fn view(&self) -> &ClusterView {
         &self.view

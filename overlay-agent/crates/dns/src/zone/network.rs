@@ -113,6 +113,10 @@ impl NetworkNames {
         self.slots.keys().copied()
     }
 
+    pub(super) fn is_taken(&self, address: IpAddr) -> bool {
+        self.slots.get(&address).is_some()
+    }
+
     /// Sets the endpoint that `origin` reports at an address.
     pub(super) fn set(&mut self, address: IpAddr, origin: Origin, endpoint: Option<Arc<Endpoint>>) {
         let mut slot = self.slots.get(&address).cloned().unwrap_or_default();

@@ -1,6 +1,6 @@
 //! For which subnets and peers direct routing is tried.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 use overlay_model::{Desired, Encap, UnderlayRoute, Vni, subnet::overlap};
@@ -22,12 +22,23 @@ pub enum Obstacle {
     NoEthernet,
     #[error("the node is behind router {0}")]
     Router(IpAddr),
+    #[error(
+        "the host's firewall would see the packets, because bridge {0} passes them to iptables"
+    )]
+    Bridge(String),
     #[error("waiting for the first probe to return")]
     Probing,
     #[error(
         "probes do not return: a source check or a firewall drops them, or the node does not accept direct routing"
     )]
     NoReply,
+    #[error(
+        "connections to {destination} got no answer without the tunnel; direct routing pauses for {pause_s} s"
+    )]
+    Unanswered {
+        destination: SocketAddr,
+        pause_s: u64,
+    },
     #[error("{0}")]
     Failed(String),
 }
