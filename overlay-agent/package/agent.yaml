@@ -40,6 +40,7 @@
 #  scope: local                  # or swarm
 #  engine: /run/docker.sock
 #  driver: /run/docker/plugins/overlay-ebpf.sock
+#  stateless_dns: true           # false: containers keep Docker's NAT rules for DNS
 
 #metrics:
 #  listen: 127.0.0.1:9469        # example: address for Prometheus metrics, disabled by default

@@ -136,9 +136,15 @@ fn find_one(agent: &Agent, reference: &str) -> Result<Arc<Attachment>, ApiError>
 
 async fn list(agent: Arc<Agent>, call: ListEndpoints) -> Result<Vec<EndpointInfo>, ApiError> {
     let namespace = call.namespace()?;
-    agent
-        .blocking(move |shared| local::endpoints(shared, namespace))
-        .await
+    let listed = agent.blocking(move |shared| local::endpoints(shared, namespace));
+    let mut endpoints = listed.await?;
+    if let Some(records) = &agent.docker {
+        let rules = records.dns_rules.lock();
+        for endpoint in &mut endpoints {
+            endpoint.dns_rules = rules.get(&endpoint.netns).cloned();
+        }
+    }
+    Ok(endpoints)
 }
 
 async fn list_all(agent: Arc<Agent>, _: ListAllEndpoints) -> Result<Vec<NodeEndpoint>, ApiError> {

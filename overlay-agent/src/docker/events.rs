@@ -11,7 +11,7 @@ use tokio::{sync::mpsc, time::sleep};
 use tracing::{info, warn};
 
 use super::{
-    containers::Containers,
+    containers::{Containers, dns_rules},
     driver::{DockerDriver, Scope},
     host, refused, swarm,
 };
@@ -78,6 +78,7 @@ async fn run_connected(driver: &Arc<DockerDriver>, engine: &Engine) -> EngineErr
     let mut stream = pin!(engine.events());
     // Inspecting a thousand containers takes long, and Docker drops events for a slow reader.
     let (queue, events) = mpsc::unbounded_channel();
+    let (second_queue, same_events) = mpsc::unbounded_channel();
     let changes = swarm::Changes::default();
     let reading = async {
         loop {
@@ -89,8 +90,8 @@ async fn run_connected(driver: &Arc<DockerDriver>, engine: &Engine) -> EngineErr
                     driver.records.compare_swarm.notify_one();
                 }
                 Some(Ok(EngineEvent::Configs)) => driver.records.compare_swarm.notify_one(),
-                // The receiver lives as long as this future.
-                Some(Ok(event)) => drop(queue.send(event)),
+                // The receivers live as long as this future.
+                Some(Ok(event)) => drop((second_queue.send(event.clone()), queue.send(event))),
                 Some(Err(error)) => return error,
                 None => return EngineError::Ended,
             }
@@ -106,6 +107,7 @@ async fn run_connected(driver: &Arc<DockerDriver>, engine: &Engine) -> EngineErr
         error = reading => error,
         (never, ()) = join(comparing, refused::restart(driver, engine)) => match never {},
         never = Containers::new(driver, engine).run(events) => match never {},
+        never = dns_rules::keep(driver, engine, same_events) => match never {},
     }
 }
 

@@ -104,6 +104,7 @@ mod tests {
             is_for_swarm: false,
             driver: directory.path().join("plugins/driver.sock"),
             engine: directory.path().join("docker.sock"),
+            has_stateless_dns: true,
         };
         assert!(listen(&settings).unwrap().is_none());
         settings.is_enabled = true;

@@ -33,6 +33,7 @@ mod probes;
 pub(crate) mod procfs;
 pub(crate) mod reliance;
 mod reserve;
+pub(crate) mod resolver_rules;
 pub(crate) mod routes;
 mod rules;
 pub(crate) mod socket_lists;

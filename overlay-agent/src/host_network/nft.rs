@@ -58,6 +58,13 @@ pub(super) fn list(words: &[&str]) -> Result<Option<Vec<Value>>, RulesError> {
     objects.map_err(|source| RulesError::Unreadable { source })
 }
 
+/// A table such as `ip nat` as people read it, without the values of counters.
+pub(super) fn table(name: &str) -> Result<String, RulesError> {
+    let output = run(&["--stateless", "list", "table", name], None)?;
+    check(&output, "list the rules")?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
 /// Executes a script as one transaction.
 pub(super) fn load(script: &str) -> Result<(), RulesError> {
     check(&run(&["-f", "-"], Some(script))?, "load the rules")

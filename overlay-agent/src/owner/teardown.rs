@@ -9,7 +9,9 @@ use overlay_kernel::xfrm::{self, XfrmSocket};
 use overlay_model::{Attachment, chain, count};
 
 use super::{DataPlaneError, Store};
-use crate::host_network::{KernelHostNetwork, KernelTraffic, TunnelError, descriptors};
+use crate::host_network::{
+    KernelHostNetwork, KernelTraffic, TunnelError, descriptors, resolver_rules,
+};
 
 /// Removes all kernel state and returns what was removed. The devices of another agent are left in place.
 pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlaneError> {
@@ -40,6 +42,17 @@ pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlan
     let xfrm_entries = if is_ours { remove_xfrm()? } else { 0 };
     if xfrm_entries > 0 {
         removed.push(count(xfrm_entries as u64, "xfrm entry"));
+    }
+    let containers = if is_ours {
+        resolver_rules::restore_all()
+    } else {
+        0
+    };
+    if containers > 0 {
+        removed.push(format!(
+            "DNS rules in {}",
+            count(containers as u64, "container")
+        ));
     }
     Ok(removed)
 }

@@ -51,6 +51,25 @@ impl Scene {
         }
     }
 
+    /// One host.
+    pub(crate) fn with_docker_29() -> Self {
+        let scene = match std::env::var_os(NEW_DOCKER_TREE) {
+            Some(_) => Self::boot_from(NEW_DOCKER_TREE, &NAMES[..=A]),
+            None => Self::boot(&NAMES[..=A]),
+        };
+        scene.require_docker(29);
+        scene
+    }
+
+    /// Gives dockerd its nftables backend from its next start on.
+    pub(crate) fn choose_nftables(&self) {
+        self.sh(
+            A,
+            r#"sed --in-place 's/{/{"firewall-backend": "nftables", /' /etc/docker/daemon.json
+            sysctl net.ipv4.ip_forward=1; iptables --policy FORWARD ACCEPT"#,
+        );
+    }
+
     pub(crate) fn require_docker(&self, major: u32) {
         require(
             self.docker_version(A) >= major,
@@ -535,17 +554,9 @@ fn a_failed_agent_leaves_the_port_of_a_removed_container_to_docker() {
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn containers_of_dockers_nftables_backend_reach_our_ports() {
-    let scene = match std::env::var_os(NEW_DOCKER_TREE) {
-        Some(_) => Scene::boot_from(NEW_DOCKER_TREE, &NAMES[..=A]),
-        None => Scene::boot(&NAMES[..=A]),
-    };
-    scene.require_docker(29);
-    scene.sh(
-        A,
-        r#"sed --in-place 's/{/{"firewall-backend": "nftables", /' /etc/docker/daemon.json
-        sysctl net.ipv4.ip_forward=1; systemctl restart docker; iptables --policy FORWARD ACCEPT
-        nft list table ip docker-bridges; apt-get install --yes /share/overlay.deb"#,
-    );
+    let scene = Scene::with_docker_29();
+    scene.choose_nftables();
+    scene.sh(A, "systemctl restart docker; nft list table ip docker-bridges; apt-get install --yes /share/overlay.deb");
     scene.0.form_swarm().expect("a cluster");
     scene.0.create_network("ours", "").expect("a network");
     scene.sh(

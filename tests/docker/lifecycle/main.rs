@@ -9,6 +9,7 @@ mod absent_agent;
 mod administrator;
 mod apps;
 mod dense;
+mod dns_rules;
 mod dockers_needs;
 mod documents;
 mod gateway;

@@ -81,6 +81,7 @@ pub(super) const FEATURES: &[&str] = &[
     "containers_of_two_hosts_reach_each_other_by_name",
     "dockers_resolver_answers_while_the_agent_is_down",
     "has_drawn_the_agents_port",
+    "those_of_iptables_nft_are_replaced",
     "a_network_made_by_docker_comes_to_every_host",
     "published_ports_answer_other_hosts",
     "labels_on_a_manager_define_a_service",

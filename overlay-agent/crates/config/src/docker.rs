@@ -20,6 +20,8 @@ pub struct DockerSettings {
     pub engine: PathBuf,
     /// The socket at which Docker finds the driver. Its name without `.sock` is the driver's name.
     pub driver: PathBuf,
+    /// Whether Docker's NAT rules for DNS in a container are replaced by rules that need no connection tracking.
+    pub has_stateless_dns: bool,
 }
 
 impl DockerSettings {
@@ -45,5 +47,6 @@ pub(super) fn check(typed: typed::Docker, errors: &mut ValueErrors) -> Option<Do
         is_for_swarm: typed.scope == typed::Scope::Swarm,
         engine: engine?,
         driver: driver?,
+        has_stateless_dns: typed.stateless_dns.unwrap_or(true),
     })
 }

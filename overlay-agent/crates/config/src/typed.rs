@@ -128,6 +128,7 @@ pub(super) struct Docker {
     pub(super) scope: Scope,
     pub(super) engine: Option<PathBuf>,
     pub(super) driver: Option<PathBuf>,
+    pub(super) stateless_dns: Option<bool>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -10,6 +10,7 @@ use std::{
 };
 
 use ipnet::IpNet;
+use overlay_api::types::DnsRules;
 use overlay_files::{
     FileError,
     format::{self, Formatted},
@@ -110,6 +111,8 @@ pub(crate) struct Records {
     pub(crate) excused: Mutex<Excused>,
     /// The services that are on Docker's overlay driver and on this one, by name. Not on disk.
     pub(crate) half_moved: Mutex<Vec<String>>,
+    /// By the path of the network namespace. Not on disk.
+    pub(crate) dns_rules: Mutex<BTreeMap<PathBuf, DnsRules>>,
 }
 
 /// The file whose presence gives the agent the scope `swarm`. The package's scripts know it, too.
@@ -137,6 +140,7 @@ impl Records {
             engine_error: watch::Sender::default(),
             excused: Mutex::default(),
             half_moved: Mutex::default(),
+            dns_rules: Mutex::default(),
         })
     }
 

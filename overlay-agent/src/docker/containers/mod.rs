@@ -1,6 +1,7 @@
 //! Compares Docker's running containers with their endpoints: interfaces, names, services, ports and rules.
 
 pub(super) mod detours;
+pub(super) mod dns_rules;
 mod images;
 mod interfaces;
 mod labels;

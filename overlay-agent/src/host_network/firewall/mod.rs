@@ -210,7 +210,7 @@ pub(crate) fn nft_command(script: &str) -> String {
 }
 
 /// The output of a program of the host. `arguments` are separated by spaces, and `input` must fit into a pipe.
-fn run(program: &str, arguments: &str, input: &str) -> io::Result<String> {
+pub(super) fn run(program: &str, arguments: &str, input: &str) -> io::Result<String> {
     let (reader, mut writer) = io::pipe()?;
     writer.write_all(input.as_bytes())?;
     drop(writer);

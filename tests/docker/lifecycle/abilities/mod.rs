@@ -156,6 +156,7 @@ fn the_agents_gateway_can_do_it_all() {
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn without_the_socket_programs_replies_return_from_dockers_gateway() {
+    // Containers then keep Docker's rules for DNS, too.
     let scene = swarm("services: {socket_lb: false}");
 
     assert_none(&play_all(&scene, "docker", |row| {

@@ -105,6 +105,7 @@ pub fn endpoint(name: &str) -> EndpointInfo {
         ports: Vec::new(),
         gateway: None,
         bridge_addresses: Vec::new(),
+        dns_rules: None,
         transit: Vec::new(),
         source_check: None,
         rules: overlay_model::policy::Rules::default(),

@@ -136,6 +136,10 @@ pub struct EndpointInfo {
     /// The addresses of its container on `docker_gwbridge`, if its policy and its counters extend to that interface.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bridge_addresses: Vec<IpAddr>,
+    /// The rules that lead to Docker's resolver in its container. Only present in lists, for endpoints that Docker has made, from
+    /// about a second after the container's start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns_rules: Option<DnsRules>,
     /// Its transit addresses, used for outside access through `ovgw`; IPv4 first.
     #[serde(default)]
     pub transit: Vec<IpAddr>,
@@ -151,6 +155,17 @@ pub struct EndpointInfo {
     /// Only set in the reply to the attach request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+}
+
+/// Docker's NAT rules for DNS make the kernel track every connection of a container, so the agent replaces them where it can.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct DnsRules {
+    /// Whether they are replaced by rules that need no connection tracking.
+    pub stateless: bool,
+    /// Why they are not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 impl EndpointInfo {
@@ -186,6 +201,7 @@ impl EndpointInfo {
             bridge_addresses: (attachment.bridge_port.iter())
                 .flat_map(|port| port.addresses.iter().copied())
                 .collect(),
+            dns_rules: None,
             transit: attachment
                 .addresses()
                 .filter_map(|address| pools.address_for(address, attachment.transit))

@@ -72,6 +72,10 @@ pub struct Container {
     pub restart_error: Option<String>,
     /// Path of its network namespace.
     pub namespace: PathBuf,
+    /// The name or identifier of the container whose network namespace it joins.
+    pub joins: Option<String>,
+    /// Whether it has `CAP_NET_ADMIN`.
+    pub is_net_admin: bool,
     /// What its health check says; running without one.
     pub health: TaskState,
     /// The signal by which `docker stop` asks it to end.
@@ -268,6 +272,8 @@ pub struct ListedContainer {
     pub state: String,
     /// Such as `healthy`; empty without a health check.
     pub health: String,
+    /// The name or identifier of the container whose network namespace it joins.
+    pub joins: Option<String>,
     /// Without their names.
     pub endpoints: Vec<ContainerEndpoint>,
 }

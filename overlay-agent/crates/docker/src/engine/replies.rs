@@ -110,7 +110,14 @@ objects! {
         stop_timeout: Option<i64>,
         exposed_ports: BTreeMap<String, Value>,
     }
-    HostConfig { port_bindings: BTreeMap<String, Vec<HostPort>>, publish_all_ports: bool, restart_policy: RestartPolicy }
+    HostConfig {
+        port_bindings: BTreeMap<String, Vec<HostPort>>,
+        publish_all_ports: bool,
+        restart_policy: RestartPolicy,
+        network_mode: String,
+        privileged: bool,
+        cap_add: Vec<String>,
+    }
     RestartPolicy { name: String }
     HostPort { host_ip: String, host_port: String }
     ContainerState { running: bool, error: String, started_at: String, health: Health }
@@ -137,6 +144,7 @@ objects! {
         labels: Labels,
         state: String,
         status: String,
+        host_config: HostConfig,
         network_settings: NetworkSettings,
     }
     PluginReply { enabled: bool }
@@ -157,6 +165,8 @@ pub(super) fn container(found: ContainerReply) -> Container {
     let networks = found.network_settings.networks.into_iter();
     let restarts = !["", "no"].contains(&&*found.host_config.restart_policy.name);
     Container {
+        joins: joins(&found.host_config),
+        is_net_admin: is_net_admin(&found.host_config),
         restart_error: Some(found.state.error).filter(|error| restarts && !error.is_empty()),
         is_running: found.state.running,
         stop_timeout: Duration::from_secs(u32::try_from(stop_timeout).unwrap_or(u32::MAX).into()),
@@ -173,6 +183,18 @@ pub(super) fn container(found: ContainerReply) -> Container {
         id,
         name,
     }
+}
+
+fn joins(config: &HostConfig) -> Option<String> {
+    Some(config.network_mode.strip_prefix("container:")?.to_owned())
+}
+
+/// Docker takes a capability in any case, with or without `CAP_`. An added one wins over a dropped one.
+fn is_net_admin(config: &HostConfig) -> bool {
+    let has_it = |name: &String| {
+        ["ALL", "NET_ADMIN"].contains(&name.to_uppercase().trim_start_matches("CAP_"))
+    };
+    config.privileged || config.cap_add.iter().any(has_it)
 }
 
 /// Ports are named as in `80/tcp`. The host's port is empty, a number, or a range.
@@ -211,6 +233,7 @@ pub(super) fn listed_container(found: ListedReply) -> ListedContainer {
     // As in `Up 3 hours (healthy)`.
     let (_, health) = found.status.split_once('(').unwrap_or_default();
     ListedContainer {
+        joins: joins(&found.host_config),
         id: found.id,
         names: found.names,
         image: found.image,

@@ -1,4 +1,4 @@
-//! Notifications of changes to nftables, and to the sysctls for forwarding.
+//! The tables of nftables, and notifications of changes to them and to the sysctls for forwarding.
 
 use std::{io, time::Duration};
 
@@ -43,6 +43,29 @@ pub fn ruleset_generation() -> Option<u32> {
         .ok()?
         .find(request, 0, read)
         .ok()?
+}
+
+/// The tables of nftables in the calling thread's network namespace, as `nft` names them: `ip nat`.
+pub fn table_names() -> Result<Vec<String>, Error> {
+    let request = Encoded {
+        kind: (libc::NFNL_SUBSYS_NFTABLES << 8 | libc::NFT_MSG_GETTABLE) as u16,
+        header: [0; HEADER],
+        attributes: Vec::new(),
+    };
+    let read = |answer: &[u8]| {
+        let family = match answer.first().copied().map(i32::from) {
+            Some(libc::NFPROTO_IPV4) => "ip",
+            Some(libc::NFPROTO_IPV6) => "ip6",
+            Some(libc::NFPROTO_ARP) => "arp",
+            Some(libc::NFPROTO_BRIDGE) => "bridge",
+            Some(libc::NFPROTO_NETDEV) => "netdev",
+            _ => "inet",
+        };
+        let name = find(answer, HEADER, NFTA_TABLE)?.unwrap_or_default();
+        Ok(Some(format!("{family} {}", text(name))))
+    };
+    let listed = Socket::open_for(NETLINK_NETFILTER).and_then(|mut it| it.dump(&request, read));
+    listed.map_err(|failure| failure.during("list", "the nftables tables"))
 }
 
 /// Reports what may change the forwarding in one namespace, by whatever program.

@@ -46,7 +46,7 @@ pub use self::{
     conntrack::{Connection, Conntrack, Selection, Translation},
     error::Error,
     features::{Feature, disable_feature, feature, takes_xdp_frames},
-    firewall::{FirewallWatcher, ruleset_generation},
+    firewall::{FirewallWatcher, ruleset_generation, table_names},
     interfaces::Interface,
     link::{Link, LinkFlags, LinkStatistics, OperationalState},
     name::check_name,
