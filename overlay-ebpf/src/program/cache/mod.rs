@@ -62,10 +62,15 @@ pub(super) enum PacketClass {
     Vxlan,
 }
 
-/// Only the full path reports a stalled connection to [`direct`] routing.
+/// Only the full path reports a stalled connection to [`direct`] routing. Not inlined, because the hook has no stack to spare.
+#[inline(never)]
+fn is_special(frame: &TcFrame) -> bool {
+    frame.0.has_mark_or_vlan() || frame.0.timeouts() != 0
+}
+
 #[inline(always)]
 pub(super) fn classify_at_container(frame: &TcFrame) -> PacketClass {
-    if frame.0.has_mark_or_vlan() || direct::is_stalled(frame) {
+    if is_special(frame) {
         PacketClass::Uncacheable
     } else {
         PacketClass::Plain

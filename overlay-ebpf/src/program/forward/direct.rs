@@ -90,12 +90,6 @@ pub(super) fn send(
     true
 }
 
-/// Not inlined, so that the verifier checks the following code only once.
-#[inline(never)]
-pub(in crate::program) fn is_stalled(frame: &TcFrame) -> bool {
-    frame.0.timeouts() != 0
-}
-
 #[inline(never)]
 fn report_stall(frame: &TcFrame, subnet: &Subnet, peer: &Peer) {
     barrier();
