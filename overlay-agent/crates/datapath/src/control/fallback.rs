@@ -18,14 +18,18 @@ const PAUSES: [Duration; 2] = [Duration::from_secs(15), Duration::from_hours(1)]
 /// The same for the time in which the stalls of a [`Target`] do not count.
 const EXCUSES: [Duration; 2] = [Duration::from_secs(30), Duration::from_mins(8)];
 
-/// A period that recurs within this many times its length grows by this factor.
+/// An excuse grows if it recurs within this time. A client that retries rarely needs several pauses to get the next one.
+const EXCUSE_MEMORY: Duration = Duration::from_hours(1);
+
+/// The factor by which a period grows. A pause does so if it recurs within this many times its length.
 const GROWTH: u32 = 4;
 
 /// It takes two stalls this far apart to blame the path. A single lost packet is no reason, and neither is a single burst.
 const APART: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(15);
 
 /// The part of a pause in which stalls clear the path. Before it, the peer still routes directly. After it, they are another fault.
-const TRIAL: Range<Duration> = Duration::from_secs(4)..Duration::from_secs(30);
+/// It must see the next attempt of a client that retries often enough to make the first pause grow.
+const TRIAL: Range<Duration> = Duration::from_secs(4)..Duration::from_secs(90);
 
 /// The most time between the first report of a connection and the transmission before it.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -164,7 +168,7 @@ impl Fallback {
         self.connections.retain(|_, (_, at)| now < *at + MEMORY);
         self.direct.retain(|_, at| now < *at + APART.end);
         self.in_trial.retain(|_, at| now < *at + MEMORY);
-        self.excuses.retain(|_, it| it.is_recent(now));
+        self.excuses.retain(|_, it| now < it.start + EXCUSE_MEMORY);
         self.pauses.retain(|_, it| it.is_recent(now));
     }
 }
@@ -249,8 +253,9 @@ mod tests {
 
     #[test]
     fn containers_that_do_not_answer_rarely_cost_the_direct_path() {
-        for interval in [1, 15, 60] {
-            for retries in [LINEAR, DOUBLING, &LINEAR[..6]] {
+        for interval in [1, 15, 30, 60, 70, 120] {
+            // A client that gives up after 7 s is gone before a trial has seen enough of it.
+            for (retries, limit) in [(LINEAR, 360), (DOUBLING, 360), (&LINEAR[..6], 1200)] {
                 let clients = [80, 81, 82].map(|port| Client {
                     port,
                     interval,
@@ -260,7 +265,10 @@ mod tests {
                 let path = simulate(&clients, 3600);
 
                 let paused: usize = stretches(&path, false).iter().sum();
-                assert!(paused < 360, "{paused} s with {interval} s and {retries:?}");
+                assert!(
+                    paused < limit,
+                    "{paused} s with {interval} s and {retries:?}"
+                );
             }
         }
     }
