@@ -32,6 +32,6 @@ pub use name::is_dns_name;
 pub use netns_file::NetnsFile;
 pub use resolv_conf::ResolvConf;
 pub use responder::{DnsClients, Responder, Source};
-pub use server::{Bind, ListenerErrors, Sockets, bind, serve, serve_loopback};
+pub use server::{Bind, ListenerErrors, Listening, Sockets, bind, serve};
 pub use upstream::{ResolvConfWatcher, Servers};
 pub use zone::{Endpoint, NetworkFacts, Origin, Zone};

@@ -16,7 +16,7 @@ use std::{
 };
 
 use overlay_datapath::bpf::DnsWantedEvents;
-use overlay_dns::{Responder, Sockets, serve_loopback};
+use overlay_dns::{Listening, Responder, Sockets};
 use overlay_model::{Attachment, NamespaceId, chain};
 use socket2::{Domain, Socket, Type};
 use tokio::{
@@ -255,7 +255,7 @@ impl Server {
             Some(sockets) => sockets,
             None => self.blocking(Self::bind).await?,
         };
-        let duplicates = (sockets.0.try_clone()?, sockets.1.try_clone()?);
+        let sockets = Listening::on_loopback(sockets, self.namespace)?;
         self.containers
             .0
             .names
@@ -264,20 +264,20 @@ impl Server {
             .insert(self.cookie);
         self.report(None);
         tokio::select! {
-            failed = self.store_while_needed(&duplicates) => failed,
-            error = serve_loopback(responder, sockets, self.namespace) => Err(error),
+            failed = self.store_while_needed(&sockets) => failed,
+            error = sockets.answer(responder) => Err(error),
             error = self.watch() => Err(error),
         }
     }
 
     /// Queries wait in stored sockets. Other sockets close with the agent, and the programs leave the queries to Docker's resolver.
-    async fn store_while_needed(&self, sockets: &Sockets) -> io::Result<Infallible> {
+    async fn store_while_needed(&self, sockets: &Listening) -> io::Result<Infallible> {
         let (shared, listener) = (&self.containers.0, Listener::Loopback(self.cookie));
         let mut in_docker = shared.names.in_docker.subscribe();
         let mut with_policies = shared.names.with_policies.subscribe();
         loop {
             match must_wait(shared, self.namespace) {
-                Some(true) if !listener.is_stored() => listener.store(sockets)?,
+                Some(true) if !listener.is_stored() => listener.store(sockets.descriptors())?,
                 Some(false) => listener.close(),
                 Some(true) | None => {}
             }

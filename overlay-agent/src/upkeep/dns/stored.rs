@@ -4,6 +4,7 @@ use std::{
     collections::BTreeSet,
     io,
     net::{SocketAddr, TcpListener, UdpSocket},
+    os::fd::{AsFd as _, BorrowedFd},
 };
 
 use overlay_dns::Sockets;
@@ -46,10 +47,10 @@ impl Listener {
             .all(|name| matches!(descriptors::get(name), Ok(Some(_))))
     }
 
-    pub(super) fn store(self, sockets: &Sockets) -> io::Result<()> {
+    pub(super) fn store(self, sockets: [BorrowedFd<'_>; 2]) -> io::Result<()> {
         let [udp, tcp] = self.names();
-        descriptors::put(&udp, &sockets.0)?;
-        descriptors::put(&tcp, &sockets.1)
+        descriptors::put(&udp, sockets[0])?;
+        descriptors::put(&tcp, sockets[1])
     }
 
     pub(super) fn stored_or(
@@ -60,7 +61,7 @@ impl Listener {
             return Ok(sockets);
         }
         let sockets = bind()?;
-        self.store(&sockets)?;
+        self.store([sockets.0.as_fd(), sockets.1.as_fd()])?;
         Ok(sockets)
     }
 

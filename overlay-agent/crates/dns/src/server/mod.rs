@@ -16,6 +16,7 @@ use std::{
     collections::BTreeMap,
     io,
     net::{IpAddr, SocketAddr},
+    os::fd::{AsFd as _, BorrowedFd},
     sync::Arc,
     time::Duration,
 };
@@ -87,11 +88,11 @@ async fn serve_at(
     let mut reported: Option<String> = None;
     loop {
         match listen(socket_address, bind) {
-            Ok((udp, tcp)) => {
+            Ok(listening) => {
                 reported = None;
                 report(listeners, address, None);
                 info!(address = %socket_address, "DNS server listening");
-                let ended = answer(&responder, udp, tcp, None).await;
+                let ended = listening.answer(&responder).await;
                 warn!(error = chain(&ended), address = %socket_address, "DNS server stopped; retrying");
             }
             Err(error) => {
@@ -107,28 +108,43 @@ async fn serve_at(
     }
 }
 
-/// Answers at sockets on the loopback device of a container, until they fail.
-pub async fn serve_loopback(
-    responder: &Arc<Responder>,
-    sockets: Sockets,
-    container: NamespaceId,
-) -> io::Error {
-    match set_receive_buffer(&sockets.0, LOOPBACK_RECEIVE_BUFFER).and_then(|()| register(sockets)) {
-        Ok((udp, tcp)) => answer(responder, udp, tcp, Some(container)).await,
-        Err(error) => error,
-    }
+/// Sockets at which a server can answer.
+#[derive(Debug)]
+pub struct Listening {
+    udp: Arc<UdpSocket>,
+    tcp: TcpListener,
+    /// The namespace on whose loopback device they are.
+    container: Option<NamespaceId>,
 }
 
-async fn answer(
-    responder: &Arc<Responder>,
-    udp: UdpSocket,
-    tcp: TcpListener,
-    container: Option<NamespaceId>,
-) -> io::Error {
-    responder.until_ready().await;
-    tokio::select! {
-        ended = udp::serve(Arc::clone(responder), udp, container) => ended,
-        ended = tcp::serve(Arc::clone(responder), tcp, container) => ended,
+impl Listening {
+    fn new((udp, tcp): Sockets, container: Option<NamespaceId>) -> io::Result<Self> {
+        udp.set_nonblocking(true)?;
+        tcp.set_nonblocking(true)?;
+        Ok(Self {
+            udp: UdpSocket::from_std(udp)?.into(),
+            tcp: TcpListener::from_std(tcp)?,
+            container,
+        })
+    }
+
+    pub fn on_loopback(sockets: Sockets, container: NamespaceId) -> io::Result<Self> {
+        set_receive_buffer(&sockets.0, LOOPBACK_RECEIVE_BUFFER)?;
+        Self::new(sockets, Some(container))
+    }
+
+    /// The UDP socket and the TCP socket.
+    pub fn descriptors(&self) -> [BorrowedFd<'_>; 2] {
+        [self.udp.as_fd(), self.tcp.as_fd()]
+    }
+
+    /// Runs until the sockets fail.
+    pub async fn answer(&self, responder: &Arc<Responder>) -> io::Error {
+        responder.until_ready().await;
+        tokio::select! {
+            ended = udp::serve(Arc::clone(responder), Arc::clone(&self.udp), self.container) => ended,
+            ended = tcp::serve(Arc::clone(responder), &self.tcp, self.container) => ended,
+        }
     }
 }
 
@@ -138,24 +154,18 @@ fn report(listeners: &watch::Sender<ListenerErrors>, address: IpAddr, reason: Op
     });
 }
 
-fn listen(socket_address: SocketAddr, bind: &Bind) -> io::Result<(UdpSocket, TcpListener)> {
+fn listen(socket_address: SocketAddr, bind: &Bind) -> io::Result<Listening> {
     let (udp, tcp) = bind(socket_address)?;
     set_receive_buffer(&udp, RECEIVE_BUFFER)?;
     let forced = setsockopt(&udp, sockopt::SndBufForce, &SEND_BUFFER);
     forced.or_else(|_forbidden| setsockopt(&udp, sockopt::SndBuf, &SEND_BUFFER))?;
-    register((udp, tcp))
+    Listening::new((udp, tcp), None)
 }
 
 pub(crate) fn set_receive_buffer(udp: &std::net::UdpSocket, bytes: usize) -> io::Result<()> {
     // More than net.core.rmem_max needs a privilege; with a smaller buffer, bursts are lost sooner.
     let forced = setsockopt(udp, sockopt::RcvBufForce, &bytes);
     Ok(forced.or_else(|_forbidden| setsockopt(udp, sockopt::RcvBuf, &bytes))?)
-}
-
-fn register((udp, tcp): Sockets) -> io::Result<(UdpSocket, TcpListener)> {
-    udp.set_nonblocking(true)?;
-    tcp.set_nonblocking(true)?;
-    Ok((UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?))
 }
 
 /// Why listening failed, and what to do about it.

@@ -25,7 +25,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Answers until the task is dropped; returns the error if it cannot.
 pub(super) async fn serve(
     responder: Arc<Responder>,
-    listener: TcpListener,
+    listener: &TcpListener,
     container: Option<NamespaceId>,
 ) -> io::Error {
     let mut connections = JoinSet::new();

@@ -38,8 +38,9 @@ impl Running {
         };
         let socket_address = udp.local_addr().unwrap();
         let mut tasks = JoinSet::new();
-        tasks.spawn(udp::serve(Arc::clone(&responder), udp, None));
-        tasks.spawn(tcp::serve(Arc::clone(&responder), tcp, None));
+        tasks.spawn(udp::serve(Arc::clone(&responder), udp.into(), None));
+        let for_tcp = Arc::clone(&responder);
+        tasks.spawn(async move { tcp::serve(for_tcp, &tcp, None).await });
         Self {
             responder,
             socket_address,

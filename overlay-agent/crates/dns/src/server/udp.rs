@@ -1,6 +1,6 @@
 //! DNS over UDP.
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{cell::RefCell, io, net::SocketAddr, sync::Arc};
 
 use overlay_model::{NamespaceId, chain};
 use tokio::{
@@ -16,37 +16,38 @@ use crate::{
     wire::MAX_MESSAGE_SIZE,
 };
 
+thread_local! {
+    /// For the queries of all sockets. Each of Docker's containers has a socket.
+    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; MAX_MESSAGE_SIZE.into()]);
+}
+
 /// Answers until the socket fails; returns the error.
 pub(super) async fn serve(
     responder: Arc<Responder>,
-    socket: UdpSocket,
+    socket: Arc<UdpSocket>,
     container: Option<NamespaceId>,
 ) -> io::Error {
-    let socket = Arc::new(socket);
     let mut forwarding = JoinSet::new();
-    // Not filled, so that the pages which no query reaches take no memory. Each of Docker's containers has one.
-    let mut buffer = Vec::with_capacity(MAX_MESSAGE_SIZE.into());
     let mut backlog = Backlog::default();
     loop {
         if let Err(error) = socket.readable().await {
             return error;
         }
-        buffer.clear();
-        match socket.try_recv_buf_from(&mut buffer) {
-            Ok((_, sender)) => {
+        BUFFER.with_borrow_mut(|buffer| match socket.try_recv_from(buffer) {
+            Ok((length, sender)) => {
                 responder.counters.add_lost(backlog.note(&socket));
                 if container.is_none() && backlog.is_flood(sender.ip()) {
                     responder.counters.add_lost(1);
                 } else {
                     let source = Source::of(sender, container);
-                    let step = responder.handle(&buffer, source, Transport::Udp);
+                    let step = responder.handle(&buffer[..length], source, Transport::Udp);
                     carry_out(step, &responder, &socket, sender, &mut forwarding);
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => backlog.note_empty(),
             // ICMP errors caused by earlier replies; the socket still works.
             Err(error) => debug!(error = chain(&error), "could not receive a DNS query"),
-        }
+        });
         while forwarding.try_join_next().is_some() {}
         // Lets other tasks run during a flood. `yield_now` would cost each single query another poll for events.
         consume_budget().await;

@@ -18,6 +18,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt as _, future, stream};
 use hyper::Method;
 use serde::de::DeserializeOwned;
@@ -190,8 +191,10 @@ impl Engine {
 
     async fn containers_with(&self, filter: &Value) -> Result<Vec<ListedContainer>, EngineError> {
         let path = format!("/containers/json?all=1&{}", filters(filter));
-        let listed: Vec<_> = self.get(&path).await?;
-        Ok(listed.into_iter().map(replies::listed_container).collect())
+        let reply = fetch(&self.socket, Method::GET, &self.target(&path), None).await?;
+        let read = |item| replies::read(item).map(replies::listed_container);
+        let listed = replies::items(&reply)?.map(|item| item.and_then(read));
+        Ok(listed.collect::<Result<_, _>>()?)
     }
 
     /// Whether a managed plugin is installed and enabled.
@@ -249,7 +252,8 @@ impl Engine {
         path: &str,
         convert: fn(R) -> T,
     ) -> Result<Listing<T>, EngineError> {
-        Ok(replies::listing(self.get(path).await?, convert))
+        let reply = fetch(&self.socket, Method::GET, &self.target(path), None).await?;
+        Ok(replies::listing(&reply, convert)?)
     }
 
     async fn post(&self, path: &str, body: Option<Value>) -> Result<(), EngineError> {
@@ -271,6 +275,19 @@ pub(crate) async fn exchange(
     target: &str,
     body: Option<Value>,
 ) -> Result<Value, EngineError> {
+    let reply = fetch(socket, method, target, body).await?;
+    if reply.trim_ascii().is_empty() {
+        return Ok(Value::Null);
+    }
+    Ok(serde_json::from_slice(&reply)?)
+}
+
+async fn fetch(
+    socket: &Path,
+    method: Method,
+    target: &str,
+    body: Option<Value>,
+) -> Result<Bytes, EngineError> {
     let whole = async {
         http::send(socket, method, target, body)
             .await?
@@ -278,11 +295,7 @@ pub(crate) async fn exchange(
             .await
     };
     let reply = timeout(TIMEOUT, whole).await;
-    let reply = reply.map_err(|_elapsed| EngineError::TimedOut)??;
-    if reply.trim_ascii().is_empty() {
-        return Ok(Value::Null);
-    }
-    Ok(serde_json::from_slice(&reply)?)
+    reply.map_err(|_elapsed| EngineError::TimedOut)?
 }
 
 /// The part of a query that selects objects.

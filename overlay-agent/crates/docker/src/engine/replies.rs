@@ -14,7 +14,7 @@ use serde::{
     Deserialize,
     de::{DeserializeOwned, IgnoredAny},
 };
-use serde_json::Value;
+use serde_json::{Value, value::RawValue};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::{
@@ -61,12 +61,24 @@ fn remove_nulls(value: &mut Value) {
     }
 }
 
+/// The items of a list, one at a time. As a `Value`, a list of all containers would take twenty times the size of its text.
+pub(super) fn items(
+    reply: &[u8],
+) -> Result<impl Iterator<Item = Result<Value, serde_json::Error>>, serde_json::Error> {
+    let items: Vec<&RawValue> = serde_json::from_slice(reply)?;
+    Ok(items
+        .into_iter()
+        .map(|item| serde_json::from_str(item.get())))
+}
+
 pub(super) fn listing<R: DeserializeOwned, T>(
-    items: Vec<Value>,
+    reply: &[u8],
     convert: fn(R) -> T,
-) -> Listing<T> {
+) -> Result<Listing<T>, serde_json::Error> {
     let (mut objects, mut unreadable) = (Vec::new(), Vec::new());
-    for item in items {
+    for item in items(reply)? {
+        let mut item = item?;
+        remove_nulls(&mut item);
         let id = id(&item);
         let reason = match serde_json::from_value(item) {
             Ok(object) if id.is_some() => {
@@ -78,10 +90,10 @@ pub(super) fn listing<R: DeserializeOwned, T>(
         };
         unreadable.push(Unreadable { id, reason });
     }
-    Listing {
+    Ok(Listing {
         objects,
         unreadable,
-    }
+    })
 }
 
 pub(super) fn id(object: &Value) -> Option<String> {
