@@ -1,6 +1,6 @@
 //! A worker whose agent is cut off while Docker works.
 
-use crate::{A, B, NAMES, Scene};
+use crate::{A, B, NAMES, SERVICE, Scene};
 
 const BLOCK: &str = "nft 'table inet cut { chain out { type filter hook output priority 0; tcp dport 2378 drop; }; }'";
 
@@ -90,4 +90,39 @@ fn the_addresses_that_it_cannot_give_back_serve_other_tasks() {
         "docker exec $(docker ps --quiet --filter name=client) sh -ec \
             'set -- $(getent hosts new | cut -d\" \" -f1); test $# = 4; for task; do curl --fail --max-time 2 $task; done'",
     );
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn its_tasks_do_not_wait_for_a_manager_that_hangs() {
+    // Each of a task's addresses needs a lease. Together, they would take half a minute.
+    const NETWORKS: &str = "$(seq --format n%g 10)";
+    let scene = Scene::installed(&NAMES[..=B]);
+    scene.0.form_docker_swarm().expect("Docker Swarm");
+    scene.sh(A, &format!(
+        "for n in {NETWORKS}; do docker network create --driver overlay-ebpf:latest $n; done
+        {SERVICE} --name web --constraint node.hostname==b $(printf -- '--network %s ' {NETWORKS}) box:1"
+    ));
+    scene.await_success(A, "overlay service ls | grep 1/1");
+
+    scene.sh(A, "systemctl kill --signal STOP --kill-who main overlay-agent; docker service scale --detach web=2");
+    scene.await_success(B, "test $(docker ps --quiet | wc -l) = 2");
+
+    let times =
+        "docker inspect --format '{{.Created}} {{.State.StartedAt}}' $(docker ps --latest --quiet)";
+    let seconds = scene.sh(
+        B,
+        &format!("set -- $({times}); echo $(($(date -d $2 +%s) - $(date -d $1 +%s)))"),
+    );
+    assert!(
+        seconds.parse::<u32>().expect("a number") < 15,
+        "{seconds} s"
+    );
+    scene.await_success(B, "test $(docker exec $(docker ps --latest --quiet) sh -c \
+        'for i in $(seq 20); do curl --silent --max-time 2 web; done' | cut -d' ' -f1 | sort -u | wc -l) = 2");
+    scene.sh(
+        A,
+        "systemctl kill --signal CONT --kill-who main overlay-agent",
+    );
+    scene.await_success(A, "overlay service ls | grep 2/2");
 }

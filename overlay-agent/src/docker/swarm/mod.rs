@@ -19,7 +19,7 @@ mod resolver;
 mod services;
 mod standing;
 
-use std::{convert::Infallible, net::IpAddr, sync::Arc, time::Duration};
+use std::{convert::Infallible, net::IpAddr, pin::pin, time::Duration};
 
 use overlay_api::{
     ApiError, ErrorKind, refusals,
@@ -54,9 +54,12 @@ use crate::{
 /// a task takes 15 s to end.
 pub(super) const TIMEOUTS: [Duration; 2] = [Duration::from_secs(10); 2];
 
-/// How long a task waits for the lease of its address while managers answer, and otherwise. Nodes of releases before 0.4.0
-/// only reach it with the lease.
-const LEASE_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(3), Duration::from_millis(300));
+/// How long a task waits for the lease of its address. Without one, other nodes reach it once gossip has announced it. Those of
+/// releases before 0.4.0 only do when the lease has followed.
+const LEASE_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// How much longer it waits if another node has the lease. Only the managers can decide that.
+const CONTESTED_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long it waits at most for the lease that a silent node holds, while that still claims the address.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -134,18 +137,21 @@ async fn reserve(
     address: IpAddr,
 ) -> Result<Option<AttachPermit>, ApiError> {
     let access = agent.access().ok();
-    let limit = if access.as_ref().is_some_and(|access| access.is_in_touch()) {
-        LEASE_TIMEOUTS.0
-    } else {
-        LEASE_TIMEOUTS.1
-    };
     // A view from after a refusal might show a lease half moved.
-    let before = access.as_ref().map(|it| Arc::clone(&it.view.borrow()));
-    let leasing = agent.reserve_address(network, AddressRequest::Exact(address));
-    match timeout(limit, leasing).await {
+    let held = (access.as_ref()).and_then(|it| holder(&it.view.borrow(), network, address));
+    let is_contested =
+        |it: &Access| it.is_in_touch() && held.is_some_and(|node| node != it.local.node);
+    let answer = {
+        let mut leasing = pin!(agent.reserve_address(network, AddressRequest::Exact(address)));
+        let mut answer = timeout(LEASE_TIMEOUT, &mut leasing).await;
+        if answer.is_err() && access.as_ref().is_some_and(|it| is_contested(it)) {
+            answer = timeout(CONTESTED_TIMEOUT, leasing).await;
+        }
+        answer
+    };
+    match answer {
         Ok(Ok((_, permit))) => return Ok(permit),
         Ok(Err(error)) if error.kind == ErrorKind::Conflict => {
-            let held = before.and_then(|view| holder(&view, network, address));
             let Some((access, node)) = access.zip(held) else {
                 return Err(error);
             };
