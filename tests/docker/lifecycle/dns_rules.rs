@@ -4,13 +4,13 @@ use overlay_tests::{debian::docker::ImageStore, eventually};
 
 use crate::{A, AGREED, NAMES, SERVICE, Scene};
 
-const RUN: &str = "docker run --detach --network ours";
+pub(crate) const RUN: &str = "docker run --detach --network ours";
 
 /// Runs a program of the host in the network namespace of `web`.
 const IN_WEB: &str = "nsenter --net=$(docker inspect --format {{.NetworkSettings.SandboxKey}} web)";
 
 /// Asks for `peer` by both protocols, and from both addresses of the container.
-const ASK: &str = "docker exec web sh -ec 'for from in 127.0.0.1 $(hostname -I | cut -d\" \" -f1); do for by in +notcp +tcp; do
+pub(crate) const ASK: &str = "docker exec web sh -ec 'for from in 127.0.0.1 $(hostname -I | cut -d\" \" -f1); do for by in +notcp +tcp; do
     dig +short +tries=1 -b $from $by peer | grep ^10; done; done'";
 
 fn await_rules(scene: &Scene, container: &str, text: &str) {
@@ -20,7 +20,7 @@ fn await_rules(scene: &Scene, container: &str, text: &str) {
     );
 }
 
-fn await_stateless(scene: &Scene) {
+pub(crate) fn await_stateless(scene: &Scene) {
     await_rules(scene, "web", "\"stateless\": true");
     scene.await_success(
         A,
@@ -113,7 +113,7 @@ fn they_are_replaced_while_nobody_can_tell(scene: &Scene, list: &str) {
     scene.sh(A, "docker exec web dig +short +tries=1 peer | grep ^10");
 }
 
-fn with_live_restore(scene: Scene) -> Scene {
+pub(crate) fn with_live_restore(scene: Scene) -> Scene {
     scene
         .0
         .configure_docker(A, ImageStore::Classic, true)

@@ -8,7 +8,9 @@ use overlay_tests::{
 };
 
 use crate::{
-    A, AGREED, B, C, CLIENTS, DEPLOY, INTERVAL, NAMES, SERVICE, SETTLED, Scene, named,
+    A, AGREED, B, C, CLIENTS, DEPLOY, INTERVAL, NAMES, SERVICE, SETTLED, Scene,
+    dns_rules::{ASK, RUN, await_stateless, with_live_restore},
+    named,
     secrets::{STOP_AGENT, Secrets, marks_in},
 };
 
@@ -188,5 +190,40 @@ fn udp_services_answer_throughout_an_upgrade_and_can_then_speak_first() {
     }
     for load in loads {
         load.stop().expect("requests").assert_answered();
+    }
+}
+
+#[test]
+#[ignore = "`cargo xtask test package` makes the packages"]
+fn names_resolve_after_a_downgrade_in_a_container_without_dockers_rules_for_dns() {
+    require(
+        !is_before(6),
+        "an earlier release that leaves DNS to Docker's resolver",
+    );
+    let scene = with_live_restore(Scene::boot(&NAMES[..=A]));
+    let former = named("OVERLAY_FORMER_PACKAGE");
+    scene.0.share(&former, "former.deb").expect("a copy");
+    scene.sh(
+        A,
+        "systemctl restart docker; apt-get install --yes /share/overlay.deb",
+    );
+    scene.0.form_swarm().expect("a cluster");
+    scene.0.create_network("ours", "").expect("a network");
+    scene.sh(
+        A,
+        &format!("{RUN} --name peer box:1; {RUN} --name web box:1"),
+    );
+    await_stateless(&scene);
+
+    for step in [
+        "apt-get install --yes --allow-downgrades /share/former.deb",
+        "systemctl restart docker",
+    ] {
+        scene.sh(A, step);
+        scene.await_success(A, "overlay doctor");
+        scene.sh(
+            A,
+            &format!("{ASK}; systemctl stop overlay-agent; {ASK}; systemctl start overlay-agent"),
+        );
     }
 }

@@ -16,6 +16,8 @@ use crate::{A, AGREED, B, CLIENT, NAMES, Scene};
 const ANSWER: f32 = 10.0;
 const SILENCE: f32 = 0.3;
 
+const WITH_STATE: &str = "docker: {stateless_dns: false}";
+
 fn swarm(settings: &str) -> Scene {
     let scene = Scene::installed(&NAMES[..=B]);
     scene.require_docker(28);
@@ -78,6 +80,16 @@ fn set_rules(scene: &Scene, stage: &Stage<'_>, from: &str, to: &str) {
 fn play_all(scene: &Scene, gateway: &str, applies: impl Fn(&Row) -> bool) -> Vec<String> {
     let stage = Stage::on_ours(scene);
     await_tasks(scene, &stage);
+    let is_stateless = !scene
+        .sh(A, "cat /etc/overlay/agent.yaml")
+        .contains(WITH_STATE);
+    for party in [Party::Plain, Party::Labelled] {
+        let inspect = format!("overlay endpoint inspect {}", stage.name_of(party));
+        scene.await_success(
+            A,
+            &format!("{inspect} | grep '\"stateless\": {is_stateless}'"),
+        );
+    }
     let mut found = surprises(&stage, "no policy", |row| applies(row).then_some(true));
     let chosen = scene.gateway_of(&stage.name_of(Party::Main));
     found.extend((chosen != gateway).then(|| format!("the task has the gateway {chosen}")));
@@ -155,8 +167,14 @@ fn the_agents_gateway_can_do_it_all() {
 
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
+fn containers_with_dockers_rules_for_dns_do_the_same() {
+    assert_none(&play_all(&swarm(WITH_STATE), "docker", |_| true));
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
 fn without_the_socket_programs_replies_return_from_dockers_gateway() {
-    // Containers then keep Docker's rules for DNS, too.
+    // DNS queries then go to Docker's resolver.
     let scene = swarm("services: {socket_lb: false}");
 
     assert_none(&play_all(&scene, "docker", |row| {
