@@ -124,6 +124,25 @@ impl Scene {
 
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
+fn overtaken_fragments_reach_a_virtual_ip_without_a_chain_for_all_received_packets() {
+    const NOTRACK: &str = "nft 'table ip admin { chain raw { type filter hook prerouting priority -300; udp dport 80 notrack; }; }'";
+    let scene = Scene::with_proxy("");
+    let script = scene.0.shared("overtaken.py");
+    std::fs::write(script, include_str!("overtaken.py")).expect("a script");
+    let send = "docker run --rm --interactive --network ours box:1 python3 -S - proxy </share/overtaken.py";
+    scene.await_absence(
+        A,
+        "nft list table ip overlay",
+        "type filter hook prerouting",
+    );
+
+    scene.sh(A, send);
+    let route = format!("ip route replace default via {CLIENT}");
+    scene.sh(A, &format!("{route}; {NOTRACK}; {send}"));
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
 fn docker_serves_the_ports_and_the_egress_of_a_new_host() {
     let scene = Scene::with_proxy("");
     let (own, outside) = (scene.0.address(A), scene.0.address(B));

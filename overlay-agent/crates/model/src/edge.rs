@@ -12,6 +12,7 @@ use crate::{BackendId, PortKey};
 
 /// What the host has to forward.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Forwarded {
     /// The published ports and ranges. Without a value, the programs choose the task.
     pub ports: BTreeMap<PortKey, Option<HostPort>>,
@@ -30,6 +31,8 @@ pub struct Forwarded {
     pub has_docker_gateway: bool,
     /// Whether one leaves through ours.
     pub has_own_gateway: bool,
+    /// Whether new clients of some published ports skip the host's netfilter.
+    pub has_direct_path: bool,
 }
 
 /// A port that leads to tasks of this node alone, so that the host can translate it.

@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, fmt::Display, net::IpAddr};
 
 use ipnet::IpNet;
 use overlay_datapath::bpf::{gateway_address, marks::REASSEMBLE, mesh_source};
-use overlay_model::TransitPools;
+use overlay_model::{Forwarded, TransitPools};
 
 use super::{DockerRules, alias, masquerade};
 use crate::host_network::{
@@ -69,8 +69,25 @@ pub(super) struct Table {
     pub(super) this: IpAddr,
     pub(super) vxlan_port: u16,
     pub(super) gossip_port: Option<u16>,
-    /// False if all containers have Docker's gateway. Their packets are then spared two base chains.
-    pub(super) has_egress: bool,
+    pub(super) uses: Uses,
+}
+
+/// What needs base chains before routing. Every packet that the host receives passes these, so a host without either has none.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Uses {
+    /// False if all containers have Docker's gateway.
+    pub(super) egress: bool,
+    pub(super) direct_path: bool,
+}
+
+impl Uses {
+    /// A host without containers keeps the chains, so that they do not come and go with the first one of our gateway.
+    pub(super) fn of(forwarded: &Forwarded) -> Self {
+        Self {
+            egress: forwarded.has_own_gateway || !forwarded.has_docker_gateway,
+            direct_path: forwarded.has_direct_path,
+        }
+    }
 }
 
 impl Table {
@@ -118,6 +135,11 @@ impl Table {
         mesh_source(&self.this.into(), self.is_v4()).into()
     }
 
+    /// The programs only borrow the kernel's reassembly: the datagram is for a virtual IP, or on the direct path.
+    fn send_back(&self) -> String {
+        format!("meta mark {REASSEMBLE:#x} dup to {} drop", self.words().1)
+    }
+
     /// The first packets of connections. Docker's chains come later, and may have the same ports.
     fn translating(&self) -> Vec<Chain> {
         let ((ip, front), is_v4) = (self.words(), self.is_v4());
@@ -138,6 +160,8 @@ impl Table {
         };
         let local = "fib daddr type local goto published";
         let clients = vec![
+            // Connection tracking forgets a dropped packet, so each of these is the first of its connection.
+            self.send_back(),
             format!("iifname \"{NEAR}\" goto containers"),
             format!("{ip} daddr {} drop", self.inside(&[dns, gateway])),
             format!("{ip} saddr {} drop", self.inside(&[gateway])),
@@ -162,15 +186,15 @@ impl Table {
     /// The chains around `raw` and connection tracking. Where a container sends to its gateway, others' rules see the host's address
     /// on Docker's bridge. Only connection tracking sees the gateway's, and so gives it to the replies.
     fn arriving(&self) -> Vec<Chain> {
-        let (ip, front) = self.words();
+        let ip = self.words().0;
         let gateway = IpAddr::from(gateway_address(self.is_v4()));
         let host = host_address(self.pools, self.is_v4());
         let chain =
             |name, kind, priority, rules| (name, Some(hook(kind, "prerouting", priority)), rules);
-        // The programs only borrow the kernel's reassembly: the datagram is for a virtual IP, or on the direct path.
-        let mut first = vec![format!("meta mark {REASSEMBLE:#x} dup to {front} drop")];
+        // The administrator may have exempted the direct path's ports from connection tracking, and so from `clients`.
+        let mut first = Vec::from_iter(self.uses.direct_path.then(|| self.send_back()));
         let mut chains = Vec::new();
-        if self.pools.docker_host == Some(host) && self.has_egress {
+        if self.pools.docker_host == Some(host) && self.uses.egress {
             let shown = format!("ip daddr {gateway} iifname \"{NEAR}\"");
             first.push(format!(
                 "{shown} meta priority set {FOR_GATEWAY} ip daddr set {host}"
@@ -186,11 +210,14 @@ impl Table {
             let rule = format!("ct original {ip} daddr {gateway} dnat to {host}");
             chains.push(chain("to_host", "nat", 99, vec![rule]));
         }
-        chains.push(chain("before_raw", "filter", -310, first));
+        if !first.is_empty() {
+            chains.push(chain("before_raw", "filter", -310, first));
+        }
         chains
     }
 
-    /// The chains for all packets that leave.
+    /// The chains for all packets that leave. The guards of the VXLAN port cannot move into a NAT chain: masquerading may choose that
+    /// port by itself, and no NAT chain sees a packet after that.
     fn forwarding(&self) -> Vec<Chain> {
         let (ip, front) = self.words();
         // A port is the cheaper test, so it comes before the protocol.
@@ -207,11 +234,18 @@ impl Table {
         ];
         let last = vec![
             format!("{ip} daddr {} goto inward", self.inside(&[])),
-            format!("{WITHOUT_NAT} iifname \"{NEAR}\" meta mark != {REASSEMBLE:#x} drop"),
+            format!("{OWN} accept"),
+            format!("{WITHOUT_NAT} iifname \"{NEAR}\" goto without_nat"),
             // Peers would take these packets for this node's VXLAN.
             vxlan("dport"),
             // The same holds for the replies to these, which a container on another node could send from its published port.
             vxlan("sport"),
+        ];
+        // The first rule is for the copy that `dup` makes, and the second for a datagram that has skipped `clients`.
+        let without_nat = vec![
+            format!("meta mark {REASSEMBLE:#x} oifname \"{NEAR}\" accept"),
+            self.send_back(),
+            "drop".to_owned(),
         ];
         let mut destination = vec![
             format!("ct direction original {ip} daddr set ct original {ip} daddr accept"),
@@ -227,6 +261,7 @@ impl Table {
         vec![
             ("true_destination", None, destination),
             ("inward", None, inward),
+            ("without_nat", None, without_nat),
             ("leaving", Some(hook("filter", "postrouting", LAST)), last),
         ]
     }

@@ -18,7 +18,7 @@ use overlay_datapath::control::Action;
 use overlay_model::{Forwarded, PortKey, TransitPools};
 use serde_json::Value;
 
-use self::chains::{Chain, Table, family, hook};
+use self::chains::{Chain, Table, Uses, family, hook};
 use super::{
     forwarding::Forwarding,
     gateway::NEAR,
@@ -62,7 +62,7 @@ pub(super) struct Rules {
     seen: BTreeMap<&'static str, u64>,
     /// Those of the tables that were written last.
     pools: TransitPools,
-    has_egress: bool,
+    uses: Uses,
     vxlan_port: u16,
     pub(super) gossip_port: Option<u16>,
     /// The node's underlay address.
@@ -75,7 +75,7 @@ impl Rules {
         Self {
             seen: BTreeMap::new(),
             pools: TransitPools::default(),
-            has_egress: true,
+            uses: Uses::of(&Forwarded::default()),
             vxlan_port,
             gossip_port: None,
             this: Ipv4Addr::UNSPECIFIED.into(),
@@ -97,7 +97,7 @@ impl Rules {
         if done.is_some() {
             close_loopback()?;
         }
-        (self.pools, self.has_egress) = (pools, has_egress(forwarded));
+        (self.pools, self.uses) = (pools, Uses::of(forwarded));
         Ok(done)
     }
 
@@ -108,7 +108,7 @@ impl Rules {
             this: self.this,
             vxlan_port: self.vxlan_port,
             gossip_port: self.gossip_port,
-            has_egress: has_egress(forwarded),
+            uses: Uses::of(forwarded),
         };
         pools.iter().map(table).collect()
     }
@@ -123,7 +123,7 @@ impl Rules {
 
     /// Replaces those chains alone, unless base chains come or go.
     pub(super) fn publish(&mut self, forwarded: &Forwarded) -> Result<(), RulesError> {
-        if has_egress(forwarded) != self.has_egress {
+        if Uses::of(forwarded) != self.uses {
             return self.ensure(self.pools, forwarded).map(drop);
         }
         let mut script = Vec::new();
@@ -170,11 +170,6 @@ impl Rules {
             .extend(list(family)?.map(|written| (family, written.hash)));
         Ok(Some(listed.map_or(Action::Added, |_| Action::Changed)))
     }
-}
-
-/// A host without containers keeps the chains, so that they do not come and go with the first one of our gateway.
-fn has_egress(forwarded: &Forwarded) -> bool {
-    forwarded.has_own_gateway || !forwarded.has_docker_gateway
 }
 
 /// Removes the tables that are ours; returns their names. Without `nft` there are none.
@@ -312,7 +307,7 @@ mod tests {
             this: [192, 0, 2, 1].into(),
             vxlan_port,
             gossip_port: None,
-            has_egress: true,
+            uses: Uses::of(&Forwarded::default()),
         }
         .chains()
     }

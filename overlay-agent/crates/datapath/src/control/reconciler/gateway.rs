@@ -201,6 +201,8 @@ impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
         Forwarded {
             yielded: self.yielded_ports(),
             taken: self.unpublished_ports(tables),
+            has_direct_path: (self.direct.iter())
+                .any(|it| matches!(it, DirectPath::All | DirectPath::DirectReturn)),
             has_ipv6: self.forwarded.has_ipv6
                 || tables.networks.values().any(|it| it.gateway_ipv6.is_some())
                 || (tables.ports.iter())
