@@ -3,12 +3,12 @@
 //! From Docker 28 on, the container's first process waits in the network namespace while the driver is called. Its cgroup
 //! has the container's identifier, and Docker's list has the rest.
 
-use std::{fs, os::unix::fs::MetadataExt as _, path::Path, time::Duration};
+use std::{fs, os::unix::fs::MetadataExt as _, path::Path, sync::Arc, time::Duration};
 
 use overlay_api::ApiError;
 use overlay_docker::engine::{Engine, ListedContainer};
 use overlay_model::{
-    TaskState, Vni,
+    ClusterView, TaskState, Vni,
     policy::{EndpointPolicy, Origin},
 };
 use tokio::{task::spawn_blocking, time::timeout};
@@ -22,6 +22,9 @@ use crate::{
 /// How long a start waits for Docker's answers. An overloaded Docker takes seconds for each, and without them the container
 /// would search its networks in the wrong order at first.
 const TIMEOUT: Duration = Duration::from_secs(6);
+
+/// How long a task waits for the managers to copy its new service. Without it, the task could not find its peers at first.
+const SERVICE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How many of the latest process IDs are searched.
 const LATEST: usize = 8192;
@@ -85,9 +88,9 @@ impl Starting {
         })
     }
 
-    /// Its networks, if its interfaces of other drivers must be down in case it has rules.
+    /// Its networks, if Docker's `ingress` is among them.
     pub(in crate::docker) fn closable(&self) -> Option<Networks> {
-        (self.policy.is_some() && self.networks.may_close()).then(|| self.networks.clone())
+        self.networks.ingress.map(|_| self.networks.clone())
     }
 
     /// `network` is Docker's identifier.
@@ -122,7 +125,15 @@ async fn policy(
     let read = policies::read(driver, engine, labels, &listed.image).await;
     let (mut policy, _) = read.ok()?;
     if labels.contains_key(SWARM_SERVICE) || labels.contains_key(SERVICE) {
-        let view = driver.agent.access().ok()?.view.borrow().clone();
+        let mut views = driver.agent.access().ok()?.view.clone();
+        if labels.contains_key(SWARM_SERVICE) {
+            let is_known = |view: &Arc<ClusterView>| {
+                let known = service(labels, view).and_then(|id| view.services.get(&id));
+                known.is_some_and(|it| it.networks.contains_key(&vni))
+            };
+            drop(timeout(SERVICE_TIMEOUT, views.wait_for(is_known)).await);
+        }
+        let view = views.borrow().clone();
         let known = view.services.get(&service(labels, &view)?)?;
         known.networks.get(&vni)?;
         policy.service = Some((&**known).into());

@@ -82,6 +82,7 @@ pub(crate) fn inside(directory: &Directory, zone: &Zone, namespace: NamespaceId)
         namespace,
         foreign: foreign.collect(),
         is_dockers: connected.iter().any(|it| it.is_dockers),
+        service: connected.iter().find_map(|it| it.service),
         networks: connected.iter().map(|it| it.vni).collect(),
     }
 }

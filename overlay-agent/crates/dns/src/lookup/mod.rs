@@ -9,7 +9,7 @@ mod tests;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use overlay_model::{ForeignNetwork, NamespaceId, Protocol, Vni};
+use overlay_model::{ForeignNetwork, NamespaceId, Protocol, ServiceId, Vni};
 
 use super::{
     name::is_dns_name,
@@ -27,6 +27,8 @@ pub struct DnsClient {
     pub foreign: Vec<(usize, ForeignNetwork)>,
     /// Whether Docker has connected it, so that it has Docker's resolver.
     pub is_dockers: bool,
+    /// The service of which it is a task.
+    pub service: Option<ServiceId>,
 }
 
 impl DnsClient {
@@ -37,6 +39,7 @@ impl DnsClient {
             networks,
             foreign: Vec::new(),
             is_dockers: false,
+            service: None,
         }
     }
 }
@@ -138,7 +141,11 @@ pub(super) fn rivals(zone: &Zone, client: &DnsClient, name: &str) -> usize {
     if client.foreign.is_empty() {
         return 0;
     }
-    let has_name = |vni: &Vni| zone.names(*vni).and_then(|it| it.addresses(name)).is_some();
+    let has_name = |vni: &Vni| {
+        zone.names(*vni)
+            .and_then(|it| it.addresses_for(client.service, name))
+            .is_some()
+    };
     let ours = client.networks.iter().position(has_name);
     ours.map_or(0, |ours| {
         client.foreign.partition_point(|(after, _)| *after <= ours)
@@ -172,12 +179,18 @@ pub(super) fn live_service(zone: &Zone, client: &DnsClient, name: &str) -> Optio
 pub fn addresses_of(zone: &Zone, vni: Vni, name: &str) -> Option<Vec<IpAddr>> {
     let networks = vec![(vni, zone.names(vni)?)];
     let name = name.trim_end_matches('.').to_ascii_lowercase();
-    VisibleNetworks { networks }.first(&name, |_, names, name| names.addresses(name))
+    VisibleNetworks {
+        networks,
+        own: None,
+    }
+    .first(&name, |_, names, name| names.addresses(name))
 }
 
 /// The networks of a zone that one client sees.
 struct VisibleNetworks<'a> {
     networks: Vec<(Vni, &'a NetworkNames)>,
+    /// The client's service.
+    own: Option<ServiceId>,
 }
 
 impl<'a> VisibleNetworks<'a> {
@@ -187,7 +200,10 @@ impl<'a> VisibleNetworks<'a> {
             .filter_map(|vni| Some((*vni, zone.names(*vni)?)))
             .collect();
         networks.sort_by_key(|(_, names)| names.facts().is_some_and(|facts| facts.is_ingress));
-        Self { networks }
+        Self {
+            networks,
+            own: client.service,
+        }
     }
 
     fn has_external_access(&self) -> bool {
@@ -201,9 +217,9 @@ impl<'a> VisibleNetworks<'a> {
         {
             return Some(answer);
         }
-        let all = self.first(name, |_, names, name| names.addresses(name))?;
+        let all = self.first(name, |_, names, name| names.addresses_for(self.own, name))?;
         let allowed = |vni, names: &NetworkNames, name: &str| {
-            let mut addresses = names.addresses(name)?;
+            let mut addresses = names.addresses_for(self.own, name)?;
             reachable(vni, &mut addresses);
             (!addresses.is_empty()).then_some(addresses)
         };

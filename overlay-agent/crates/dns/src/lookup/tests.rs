@@ -273,3 +273,39 @@ fn services_of_docker_have_their_aliases_in_each_network_unless_they_are_idle() 
 fn lookup(zone: &Zone, client: &DnsClient, name: &str, kind: Kind) -> Resolution {
     super::lookup(zone, client, &|_, _| (), name, kind)
 }
+
+#[test]
+fn only_tasks_of_the_same_service_find_starting_ones() {
+    for (vips, by_name) in [
+        (&["10.1.0.100"][..], "10.1.0.100"),
+        (&[], "10.1.0.11 10.1.0.12"),
+    ] {
+        let mut db = service(1, "db", &[(BLUE, vips)]);
+        db.labels
+            .insert(ClusterService::OF_DOCKER.to_owned(), String::new());
+        let mut zone = Zone::default();
+        zone.set_view(&view(vec![db]));
+        for (name, address, state) in [
+            ("db-1", "10.1.0.11", TaskState::Running),
+            ("db-2", "10.1.0.12", TaskState::Starting),
+            ("db-3", "10.1.0.13", TaskState::Unhealthy),
+        ] {
+            put(&mut zone, &task(claim(BLUE, name, address), 1, state));
+        }
+        let resolve = |number, name| {
+            let service = Some(ServiceId::from_random(number));
+            let client = DnsClient {
+                service,
+                ..on(&[BLUE])
+            };
+            line(&lookup(&zone, &client, name, Kind::A))
+        };
+
+        assert_eq!(resolve(1, "tasks.db"), "10.1.0.11 10.1.0.12");
+        assert_eq!(resolve(1, "db-2.blue"), "10.1.0.12");
+        assert_eq!(resolve(1, "db"), by_name);
+        assert_eq!(resolve(1, "db-3"), "forward");
+        assert_eq!(resolve(2, "tasks.db"), "10.1.0.11");
+        assert_eq!(resolve(2, "db-2"), "forward");
+    }
+}

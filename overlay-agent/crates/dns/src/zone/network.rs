@@ -198,6 +198,35 @@ impl NetworkNames {
         Some(addresses)
     }
 
+    /// The same for a task of the service `own`, which also finds that service's starting tasks. Members of a cluster may only become
+    /// healthy by finding each other.
+    pub(crate) fn addresses_for(&self, own: Option<ServiceId>, name: &str) -> Option<Vec<IpAddr>> {
+        let live = self.addresses(name);
+        let starting = own.map_or_else(Vec::new, |own| self.starting(own, name));
+        if starting.is_empty() {
+            return live;
+        }
+        let mut addresses = [live.unwrap_or_default(), starting].concat();
+        addresses.sort_unstable();
+        addresses.dedup();
+        Some(addresses)
+    }
+
+    /// The starting tasks of a service that have a name, or all of them for a name of all its tasks.
+    fn starting(&self, service: ServiceId, name: &str) -> Vec<IpAddr> {
+        let Some(tasks) = self.tasks.get(&(service, TaskState::Starting)) else {
+            return Vec::new();
+        };
+        let is_for_all = self.by_id.get(&service).is_some_and(|service| {
+            name.strip_prefix(TASKS)
+                .is_some_and(|it| service.keys.contains(it))
+                || service.mode == EndpointMode::Dnsrr && service.keys.contains(name)
+        });
+        let named = self.names.get(name).map_or(&[][..], Vec::as_slice);
+        let found = tasks.iter().filter(|it| is_for_all || named.contains(it));
+        found.copied().collect()
+    }
+
     /// The endpoints that have a name of their own. A task of Docker's only has it while it is live.
     fn named(&self, name: &str) -> Vec<IpAddr> {
         let dockers = |address: &IpAddr| {
