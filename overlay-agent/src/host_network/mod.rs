@@ -18,6 +18,7 @@ pub(crate) mod groups;
 mod headroom;
 pub(crate) mod helper;
 mod hops;
+pub(crate) mod ingress;
 pub(crate) mod legacy;
 mod local_ports;
 pub(crate) mod lro;

@@ -2,9 +2,11 @@
 //!
 //! Docker puts a task with published ports on its own `ingress` network, and perhaps on `docker_gwbridge`. The task needs
 //! neither, so these interfaces are down while it has rules. Networks that the user has added stay, and are reported.
+//! Without rules, the interface on `ingress` is [confined](ingress) to the replies of Docker's routing mesh.
 
 use std::{
     collections::BTreeMap,
+    ops::RangeInclusive,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -12,17 +14,17 @@ use std::{
 use overlay_api::ApiError;
 use overlay_datapath::control::policy::Subject;
 use overlay_docker::engine::Container;
-use overlay_model::Attachment;
+use overlay_model::{Attachment, Protocol, PublishedPort};
 use tokio::task::spawn_blocking;
 
 use super::networks::Networks;
 use crate::{
     docker::driver::DockerDriver,
-    host_network::foreign,
+    host_network::{foreign, ingress},
     problems::{Kind, Problem},
 };
 
-/// Closes them before the container runs, once Docker has made all its interfaces. Returns whether nothing is left to do.
+/// Closes or confines them before the container runs, once Docker has made all its interfaces. Returns whether nothing is left to do.
 pub(in crate::docker) async fn close_early(
     driver: &DockerDriver,
     namespace: &Path,
@@ -32,7 +34,67 @@ pub(in crate::docker) async fn close_early(
     if ours.len() < networks.ours() {
         return Ok(false);
     }
-    Ok(!has_rules(driver, &ours) || set_closed(namespace, ours, true).await?)
+    let wanted = Wanted::of(driver, networks, &ours);
+    wanted.apply(namespace, networks, ours).await
+}
+
+/// What a container's interfaces of other drivers depend on.
+#[derive(Clone, Eq, PartialEq)]
+struct Wanted {
+    has_rules: bool,
+    /// The targets of its UDP ports in Docker's routing mesh.
+    udp_ports: Vec<RangeInclusive<u16>>,
+    /// Whether rules for these ports would also take the replies to our own clients. On Docker's gateway, the programs give those a source
+    /// address. During a migration, the clients are Docker's.
+    are_replies_alike: bool,
+}
+
+impl Wanted {
+    fn of(driver: &DockerDriver, networks: &Networks, ours: &[Arc<Attachment>]) -> Self {
+        let view = driver.agent.access().map(|it| it.view.borrow().clone());
+        let view = view.unwrap_or_default();
+        let mut subjects = ours
+            .iter()
+            .map(|it| Subject::new(it, view.networks.get(&it.vni)));
+        let service = ours.iter().find_map(|it| view.services.get(&it.service?));
+        let service = service.filter(|_| networks.ingress.is_some());
+        let docker = service.map(|it| it.docker()).unwrap_or_default();
+        let ports = service.into_iter().flat_map(|it| &it.ports);
+        let ports = ports.filter(|it| it.protocol == Protocol::Udp && docker.publishes(it));
+        Self {
+            has_rules: subjects.any(|it| it.has_lists() && !it.is_audited),
+            udp_ports: ports.map(PublishedPort::targets).collect(),
+            are_replies_alike: !docker.is_moving()
+                && !ours.iter().any(|it| it.has_docker_gateway()),
+        }
+    }
+
+    /// Returns whether the container has such interfaces yet.
+    async fn apply(
+        self,
+        namespace: &Path,
+        networks: &Networks,
+        ours: Vec<Arc<Attachment>>,
+    ) -> Result<bool, ApiError> {
+        let (path, subnet) = (namespace.to_owned(), networks.ingress);
+        let is_closed = self.has_rules && networks.may_close();
+        let applied = spawn_blocking(move || {
+            let has_any = foreign::set_closed(&path, &ours, is_closed)?;
+            let Some(subnet) = subnet.filter(|_| !is_closed) else {
+                return Ok(has_any);
+            };
+            let mut ports = self.udp_ports;
+            if self.are_replies_alike && !ports.is_empty() && ingress::is_routed_by_host(subnet)? {
+                ports.clear();
+            }
+            ingress::confine(&path, subnet, &ports)
+        });
+        match applied.await.map_err(|panic| ApiError::internal(&panic))? {
+            // The container has exited.
+            Err(error) if error.is_not_found() => Ok(true),
+            applied => applied.map_err(|error| ApiError::internal(&error)),
+        }
+    }
 }
 
 /// The running containers that have networks of other drivers, by identifier.
@@ -42,8 +104,8 @@ pub(super) struct Detours(BTreeMap<String, Known>);
 struct Known {
     networks: Networks,
     namespace: PathBuf,
-    /// Whether the container had rules when it was last guarded.
-    had_rules: Option<bool>,
+    /// As of the last time that it was guarded.
+    applied: Option<Wanted>,
 }
 
 impl Detours {
@@ -53,21 +115,21 @@ impl Detours {
         container: &Container,
         networks: Networks,
     ) {
-        if !networks.has_ingress && networks.added().is_empty() {
+        if networks.ingress.is_none() && networks.added().is_empty() {
             return self.forget(driver, &container.id);
         }
-        let (namespace, had_rules) = (container.namespace.clone(), None);
+        let (namespace, applied) = (container.namespace.clone(), None);
         self.0.insert(
             container.id.clone(),
             Known {
                 networks,
                 namespace,
-                had_rules,
+                applied,
             },
         );
     }
 
-    /// Follows a change of the container's rules.
+    /// Follows a change of the container's rules or ports.
     pub(super) async fn guard(
         &mut self,
         driver: &DockerDriver,
@@ -81,8 +143,8 @@ impl Detours {
         else {
             return Ok(());
         };
-        let has_rules = has_rules(driver, endpoints);
-        if known.had_rules == Some(has_rules) {
+        let wanted = Wanted::of(driver, &known.networks, endpoints);
+        if known.applied.as_ref() == Some(&wanted) {
             return Ok(());
         }
         let Known {
@@ -90,7 +152,7 @@ impl Detours {
             namespace,
             ..
         } = &*known;
-        let problem = (has_rules && !networks.added().is_empty()).then(|| {
+        let problem = (wanted.has_rules && !networks.added().is_empty()).then(|| {
             Problem::new(
                 format!(
                     "container {} can get round its rules on networks of other drivers: {}",
@@ -105,8 +167,8 @@ impl Detours {
             .problems
             .report(Kind::Policy, &namespace.to_string_lossy(), problem);
         let ours = endpoints_in(driver, namespace)?;
-        set_closed(namespace, ours, has_rules && networks.may_close()).await?;
-        known.had_rules = Some(has_rules);
+        wanted.clone().apply(namespace, networks, ours).await?;
+        known.applied = Some(wanted);
         Ok(())
     }
 
@@ -124,31 +186,4 @@ fn endpoints_in(driver: &DockerDriver, namespace: &Path) -> Result<Vec<Arc<Attac
     let plane = driver.agent.plane()?;
     let directory = plane.shared.directory();
     Ok(directory.all_of_path(namespace).cloned().collect())
-}
-
-fn has_rules(driver: &DockerDriver, endpoints: &[Arc<Attachment>]) -> bool {
-    let view = driver
-        .agent
-        .access()
-        .map(|access| access.view.borrow().clone());
-    let view = view.unwrap_or_default();
-    let mut subjects = endpoints
-        .iter()
-        .map(|it| Subject::new(it, view.networks.get(&it.vni)));
-    subjects.any(|subject| subject.has_lists() && !subject.is_audited)
-}
-
-/// Returns whether there are such interfaces.
-async fn set_closed(
-    namespace: &Path,
-    ours: Vec<Arc<Attachment>>,
-    is_closed: bool,
-) -> Result<bool, ApiError> {
-    let path = namespace.to_owned();
-    let set = spawn_blocking(move || foreign::set_closed(&path, &ours, is_closed)).await;
-    match set.map_err(|panic| ApiError::internal(&panic))? {
-        // The container has exited.
-        Err(error) if error.is_not_found() => Ok(true),
-        set => set.map_err(|error| ApiError::internal(&error)),
-    }
 }

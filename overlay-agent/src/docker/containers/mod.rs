@@ -545,7 +545,11 @@ impl<'a> Containers<'a> {
                 let service = view.services.get(id);
                 service.is_some_and(|service| service.networks.contains_key(&endpoint.vni))
             };
-            let wanted = service.filter(is_there);
+            // A task outlives its service by the time that it needs to stop.
+            let is_removed = known.is_none() && container.labels.contains_key(SWARM_SERVICE);
+            let wanted = service
+                .filter(is_there)
+                .or(endpoint.service.filter(|_| is_removed));
             let task = (endpoint.service != wanted).then_some(Amendment::Task(wanted));
             let policy = self.policies.get(&container.id).map(|own| EndpointPolicy {
                 service: known

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ipnet::IpNet;
 use overlay_docker::{
     engine::{ContainerEndpoint, Engine, EngineError, EngineNetwork},
     is_our_driver,
@@ -25,7 +26,8 @@ pub(in crate::docker) struct Networks {
     /// In the order in which they are searched for names, without Docker's `ingress`.
     searched: Vec<Searched>,
     has_priorities: bool,
-    pub(super) has_ingress: bool,
+    /// The IPv4 subnet of Docker's `ingress`, if the container is on it.
+    pub(super) ingress: Option<IpNet>,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -61,7 +63,8 @@ impl Networks {
             if is_our_driver(&found.driver) {
                 ranked.push((rank, Searched::Ours(found.id)));
             } else if found.is_ingress {
-                networks.has_ingress = true;
+                let mut subnets = found.subnets.iter().map(|(subnet, _)| *subnet);
+                networks.ingress = subnets.find(|it| it.addr().is_ipv4());
             } else {
                 let foreign = ForeignNetwork {
                     name: found.name,
@@ -95,7 +98,7 @@ impl Networks {
 
     /// Whether the container's foreign interfaces are set down if it has rules.
     pub(in crate::docker) fn may_close(&self) -> bool {
-        self.has_ingress && self.foreign().next().is_none()
+        self.ingress.is_some() && self.foreign().next().is_none()
     }
 
     /// For the endpoint in the network with this identifier. Most containers get the default, which need not be saved.

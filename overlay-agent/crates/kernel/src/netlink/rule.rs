@@ -1,6 +1,9 @@
 //! Policy routing: rules that select a routing table.
 
-use std::{net::IpAddr, ops::RangeInclusive};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    ops::RangeInclusive,
+};
 
 use ipnet::IpNet;
 use netlink_packet_core::Parseable as _;
@@ -105,22 +108,9 @@ impl Socket {
             .attributes
             .push(RuleAttribute::SuppressPrefixLen(0));
         self.ensure_rule(specific, "a routing rule for the main table".to_owned())?;
-        for range in ports {
-            // The kernel takes no rule for the last port.
-            let (start, end) = (*range.start(), (*range.end()).min(u16::MAX - 1));
-            if start > end {
-                continue;
-            }
-            let rule = |priority| {
-                let mut rule = to_table(family(like), table);
-                rule.attributes.extend([
-                    RuleAttribute::Priority(priority),
-                    RuleAttribute::IpProtocol(IpProtocol::Udp),
-                    RuleAttribute::SourcePortRange(RulePortRange { start, end }),
-                ]);
-                rule
-            };
-            let what = format!("a routing rule for port {start}/udp");
+        for range in port_ranges(ports) {
+            let rule = |priority| from_udp_ports(like, range, table, priority);
+            let what = format!("a routing rule for port {}/udp", range.start);
             self.ensure_rule(rule(BEFORE_MAIN), what.clone())?;
             if let Some(subnet) = regardless {
                 let mut rule = rule(BEFORE_MAIN - 1);
@@ -133,7 +123,24 @@ impl Socket {
         Ok(())
     }
 
-    /// Deletes the rules of [`Self::add_udp_port_rules`] for a table.
+    /// Adds rules: UDP packets from these source ports that have no IPv4 source address yet look up their route in `table`. It is no
+    /// error if there are such rules.
+    pub fn add_unbound_udp_rules(
+        &mut self,
+        ports: &[RangeInclusive<u16>],
+        table: u32,
+        priority: u32,
+    ) -> Result<(), Error> {
+        let source = Ipv4Addr::UNSPECIFIED.into();
+        port_ranges(ports).try_for_each(|range| {
+            let mut rule = from_udp_ports(source, range, table, priority);
+            rule.header.src_len = host_prefix(source);
+            rule.attributes.push(RuleAttribute::Source(source));
+            self.ensure_rule(rule, format!("a routing rule for port {}/udp", range.start))
+        })
+    }
+
+    /// Deletes the rules for UDP ports that lead to a table.
     pub fn delete_udp_port_rules(&mut self, like: IpAddr, table: u32) -> Result<(), Error> {
         let mut rule = to_table(family(like), table);
         rule.attributes
@@ -197,6 +204,25 @@ impl Socket {
             }
         }
     }
+}
+
+/// The kernel takes no rule for the last port.
+fn port_ranges(ports: &[RangeInclusive<u16>]) -> impl Iterator<Item = RulePortRange> {
+    let ranges = ports.iter().map(|range| RulePortRange {
+        start: *range.start(),
+        end: (*range.end()).min(u16::MAX - 1),
+    });
+    ranges.filter(|range| range.start <= range.end)
+}
+
+fn from_udp_ports(like: IpAddr, ports: RulePortRange, table: u32, priority: u32) -> RuleMessage {
+    let mut rule = to_table(family(like), table);
+    rule.attributes.extend([
+        RuleAttribute::Priority(priority),
+        RuleAttribute::IpProtocol(IpProtocol::Udp),
+        RuleAttribute::SourcePortRange(ports),
+    ]);
+    rule
 }
 
 fn to_destination(destination: IpAddr, prefix_length: u8, priority: u32) -> RuleMessage {

@@ -189,6 +189,14 @@ impl Socket {
             .map_err(|failure| failure.during("delete", self.describe_route(route)))
     }
 
+    /// Deletes the route that the kernel has added for the subnet of an address.
+    pub fn delete_subnet_route(&mut self, route: &Route) -> Result<(), Error> {
+        let mut message = route.message();
+        message.header.protocol = RouteProtocol::Kernel;
+        self.change(RouteNetlinkMessage::DelRoute(message), 0)
+            .map_err(|failure| failure.during("delete", self.describe_route(route)))
+    }
+
     /// The routes of all tables in one address family, also those for the host's own addresses.
     pub fn routes(&mut self, is_ipv4: bool) -> Result<Vec<ListedRoute>, Error> {
         let unspecified: IpAddr = if is_ipv4 {
