@@ -143,10 +143,6 @@ fn services_are_made_changed_and_removed() {
             "front --publish 8080:80",
             "port '8080/tcp' is already in use by service 'web'",
         ),
-        (
-            "front --endpoint-mode dnsrr --publish 82:80",
-            "can't be used with dnsrr mode",
-        ),
         ("nothing", "nothing"),
     ] {
         refused(&swarm[0], &[(&format!("{other} {options}"), message)]);

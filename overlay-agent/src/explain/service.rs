@@ -41,6 +41,10 @@ pub(super) fn walk(
     steps: &mut Steps,
 ) -> Result<bool, OperationError> {
     let address = query.destination.address;
+    if overlay_datapath::control::is_released(vip) {
+        let detail = format!("the task that had {address} has ended, so connections are refused");
+        return Ok(steps.stop("route", detail));
+    }
     if vip.ring.size == 0 {
         return Ok(steps.stop(
             "service",

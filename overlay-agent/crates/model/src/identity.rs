@@ -97,6 +97,11 @@ identifier! {
     ServiceId
 }
 
+impl ServiceId {
+    /// No service has it. In a node's tables, it stands for the addresses of tasks that have ended.
+    pub const RELEASED: Self = Self(u128::MAX);
+}
+
 identifier! {
     /// A request to the managers. A repeated request keeps its identifier, whichever manager answers it.
     RequestId

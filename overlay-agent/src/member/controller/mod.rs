@@ -282,7 +282,11 @@ impl<L: Leases> Controller<L> {
                 let before = Arc::clone(before);
                 let is_new = self.cluster.set_view(view);
                 if !Arc::ptr_eq(&before, self.cluster.view()) {
-                    self.batch.identities.services.extend(services);
+                    // Rules know the tasks of a removed service until they have ended.
+                    let rest = services
+                        .into_iter()
+                        .filter(|(id, _)| !self.cluster.is_ending(*id));
+                    self.batch.identities.services.extend(rest);
                 }
                 self.tasks
                     .update_availability(self.cluster.this(), self.cluster.view());
@@ -441,6 +445,7 @@ impl<L: Leases> Controller<L> {
         touched.extend(self.apply_endpoint_changes());
         let services = self.cluster.take_services();
         self.balance(services).await?;
+        self.forget_ended_services().await?;
         self.update_subscriptions(&present | &self.cluster.published());
         self.claim(touched.values());
         batch.answers.into_iter().for_each(|answer| answer());
@@ -452,6 +457,19 @@ impl<L: Leases> Controller<L> {
             forget.await.map_err(|_closed| Stopping)?;
         }
         Ok(())
+    }
+
+    async fn forget_ended_services(&mut self) -> Result<(), Stopping> {
+        let ended = self.cluster.take_ended_services().into_iter();
+        let changes = IdentityChanges {
+            services: ended.map(|id| (id, None)).collect(),
+            claims: Vec::new(),
+        };
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let identify = self.commands.send(Command::Identify(changes));
+        identify.await.map_err(|_closed| Stopping)
     }
 
     /// Notes the endpoints whose claims name another lease than this node has for them now.
@@ -468,7 +486,7 @@ impl<L: Leases> Controller<L> {
     fn apply_endpoint_changes(&mut self) -> BTreeMap<String, Arc<Attachment>> {
         let changes = self.endpoints.take_changes();
         for place in &changes.vacated {
-            self.cluster.set_own_task(*place, None);
+            self.cluster.vacate(*place);
             if self.announced.remove(place).is_some() {
                 self.announce.withdraw(place.vni, place.address);
             }

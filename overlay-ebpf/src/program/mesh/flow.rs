@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Whether the entry that has a client's key still applies to the packet. It does not if its connection is over, its task is
-/// gone, or another service has the port now.
+/// gone, or another service has the port now. An open TCP connection stays with the former service's task until that ends.
 #[inline(never)]
 pub(in crate::program) fn is_current(
     entry: FlowEntry,
@@ -33,7 +33,7 @@ pub(in crate::program) fn is_current(
     let flow = entry.flow();
     if flow.is_legacy_masquerade()
         || flow.kind != FLOW_FORWARD
-        || flow.service != frontend.service
+        || flow.service != frontend.service && parsed.may_open()
         || nat::is_superseded(entry, parsed, frontend)
     {
         return false;

@@ -23,9 +23,9 @@ use crate::{
     consensus::{MembershipError, RaftCall},
     pki::{JoinTokens, identity_in_pem, requested_key},
     server::{
-        AUTOLOCK, BALANCE, Caller, Changes, DIRECT_ROUTING, DuplicateNode, ErrorKind, Health, Host,
-        Indexed, Joined, Joining, KnownAgents, Managers, MemberStatus, POLICIES, PORT_RANGES,
-        Privilege, Released, Relocated, Renewed, ServerError, removed,
+        AUTOLOCK, BALANCE, Caller, Changes, DIRECT_ROUTING, DNSRR_PORTS, DuplicateNode, ErrorKind,
+        Health, Host, Indexed, Joined, Joining, KnownAgents, Managers, MemberStatus, POLICIES,
+        PORT_RANGES, Privilege, Released, Relocated, Renewed, ServerError, removed,
     },
     state::{Autolock, Change, Command, CreateNetwork, Reply, State, Times, Trust, ViewUpdate},
 };
@@ -71,7 +71,10 @@ impl Manager {
         } else {
             BTreeMap::new()
         };
-        let command = Command::with_vips(id, now, change, vips);
+        let has_dnsrr_ports = (self.consensus)
+            .with_state(|state| state.may_have_dnsrr_ports(&change))
+            && self.check_all_know(DNSRR_PORTS).is_ok();
+        let command = Command::with_vips(id, now, change, vips).with_dnsrr_ports(has_dnsrr_ports);
         let (index, reply) = self
             .consensus
             .propose(command)

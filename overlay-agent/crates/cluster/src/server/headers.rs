@@ -41,7 +41,8 @@ const TIMEOUT: &str = "overlay-timeout-ms";
 /// | 5 | policies, and changes of networks |
 /// | 6 | invitations without a token, and a sealed record in Docker's store |
 /// | 7 | changes of the option `direct-routing` |
-pub const COMMANDS: u32 = DIRECT_ROUTING;
+/// | 8 | ports in the routing mesh for services with `dnsrr` |
+pub const COMMANDS: u32 = DNSRR_PORTS;
 
 /// Generation 2 of [`COMMANDS`].
 pub const PORT_RANGES: u32 = 2;
@@ -60,6 +61,9 @@ pub const SEALING: u32 = 6;
 
 /// Generation 7 of [`COMMANDS`].
 pub const DIRECT_ROUTING: u32 = 7;
+
+/// Generation 8 of [`COMMANDS`].
+pub const DNSRR_PORTS: u32 = 8;
 
 /// The longest version that is accepted.
 const MAX_VERSION: usize = 64;

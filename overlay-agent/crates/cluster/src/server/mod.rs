@@ -49,7 +49,8 @@ pub use counters::{Counter, Counters};
 pub(crate) use error::ErrorBody;
 pub use error::{ErrorKind, ServerError};
 pub use headers::{
-    AUTOLOCK, AgentInfo, BALANCE, COMMANDS, DIRECT_ROUTING, POLICIES, PORT_RANGES, SEALING,
+    AUTOLOCK, AgentInfo, BALANCE, COMMANDS, DIRECT_ROUTING, DNSRR_PORTS, POLICIES, PORT_RANGES,
+    SEALING,
 };
 pub use limits::Limits;
 pub use managers::{Caller, Changes, Joining, Managers, MemberStatus, Privilege};

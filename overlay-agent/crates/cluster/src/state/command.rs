@@ -37,6 +37,9 @@ pub struct Request {
     /// releases refused must be refused again when their entries are replayed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_new_rules: bool,
+    /// Whether a service with `dnsrr` may have ports in the routing mesh. Releases before 0.7.0 refuse that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_dnsrr_ports: bool,
 }
 
 impl Command {
@@ -53,6 +56,17 @@ impl Command {
             has_new_rules: change.needs_new_rules(),
             change,
             vips,
+            has_dnsrr_ports: false,
+        })
+    }
+
+    /// Sets [`Request::has_dnsrr_ports`].
+    #[must_use]
+    pub fn with_dnsrr_ports(self, has_dnsrr_ports: bool) -> Self {
+        let Self::V1(request) = self;
+        Self::V1(Request {
+            has_dnsrr_ports,
+            ..request
         })
     }
 }

@@ -17,6 +17,8 @@ pub(super) struct Entry {
     pub(super) vips: BTreeMap<Vni, Vec<IpAddr>>,
     /// Whether an earlier release proposed it, whose rules for services refused it.
     pub(super) has_former_rules: bool,
+    /// See `Request::has_dnsrr_ports`.
+    pub(super) has_dnsrr_ports: bool,
     pub(super) touched: Vec<Touch>,
     /// Whether earlier views can no longer be updated by changes.
     pub(super) breaks_history: bool,
@@ -29,6 +31,7 @@ impl Entry {
             at,
             vips: BTreeMap::new(),
             has_former_rules: false,
+            has_dnsrr_ports: false,
             touched: Vec::new(),
             breaks_history: false,
         }

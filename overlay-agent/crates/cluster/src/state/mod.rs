@@ -136,6 +136,7 @@ impl State {
         let mut entry = Entry {
             vips: request.vips,
             has_former_rules: !request.has_new_rules && request.change.needs_new_rules(),
+            has_dnsrr_ports: request.has_dnsrr_ports,
             ..Entry::new(index, request.at)
         };
         let is_new = matches!(
@@ -144,7 +145,7 @@ impl State {
                 | Change::SetAutolock { .. }
                 | Change::UpdateNetwork { .. }
         );
-        if is_new || request.has_new_rules || !entry.vips.is_empty() {
+        if is_new || request.has_new_rules || request.has_dnsrr_ports || !entry.vips.is_empty() {
             self.last_incompatible = index;
         }
         let answer = self.change(&mut entry, request.change);

@@ -27,7 +27,7 @@ mod schema;
 mod tables;
 mod traits;
 
-pub use balancer::{Balancer, usual_number};
+pub use balancer::{Balancer, is_released, usual_number};
 pub use drift::{Action, DriftKind, DriftReport, Expected, Repair};
 pub use order::changes;
 pub use reconciler::{

@@ -16,7 +16,7 @@ use overlay_model::{
     switch::{ListenerKey, LocalMac},
 };
 
-use super::{Inspect, OperationError, schema::define_tables};
+use super::{Inspect, OperationError, balancer::is_released, schema::define_tables};
 
 // Each table only refers to earlier ones: see `Table::ALL`.
 define_tables! {
@@ -284,7 +284,8 @@ impl Tables {
 
     /// Marks the endpoints that may expect answers from virtual addresses.
     pub(super) fn mark_balanced(&mut self) {
-        let networks: BTreeSet<Vni> = self.vips.keys().map(|place| place.vni).collect();
+        let of_services = self.vips.iter().filter(|(_, entry)| !is_released(entry));
+        let networks: BTreeSet<Vni> = of_services.map(|(place, _)| place.vni).collect();
         for (place, entry) in Arc::make_mut(&mut self.endpoints) {
             entry.balanced = networks.contains(&place.vni);
         }

@@ -134,12 +134,19 @@ pub(super) fn former_ports(requested: &[PortSpec], entry: &Entry) -> Result<(), 
 }
 
 /// Checks that the ports fit each other and the endpoint mode, with Docker's error messages.
-pub(super) fn ports(ports: &[PublishedPort], mode: EndpointMode) -> Result<(), ServiceRefusal> {
+pub(super) fn ports(
+    ports: &[PublishedPort],
+    mode: EndpointMode,
+    entry: &Entry,
+) -> Result<(), ServiceRefusal> {
     for (position, port) in ports.iter().enumerate() {
         if port.published == 0 || port.target == 0 {
             return Err(ServiceRefusal::PortZero);
         }
-        if mode == EndpointMode::Dnsrr && port.mode == PublishMode::Ingress {
+        if mode == EndpointMode::Dnsrr
+            && port.mode == PublishMode::Ingress
+            && !entry.has_dnsrr_ports
+        {
             return Err(ServiceRefusal::PortWithDnsrr {
                 port: port.published,
                 protocol: port.protocol,

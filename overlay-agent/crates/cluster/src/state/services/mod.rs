@@ -41,7 +41,7 @@ impl Cluster {
         spec.health.as_ref().map(check::health).transpose()?;
         let networks = self.networks_of(&spec.networks)?;
         check::former_ports(&spec.ports, entry)?;
-        let ports = self.ports_of(spec.id, &BTreeSet::new(), &spec.ports, spec.mode)?;
+        let ports = self.ports_of(spec.id, &BTreeSet::new(), &spec.ports, spec.mode, entry)?;
         self.check_ingress(&ports)?;
         let wanted = vips::Wanted {
             networks: &networks,
@@ -96,7 +96,7 @@ impl Cluster {
             ports::remove(&after.name, &mut after.ports, pattern)?;
         }
         check::former_ports(&edit.add_ports, entry)?;
-        after.ports = self.ports_of(id, &after.ports, &edit.add_ports, after.mode)?;
+        after.ports = self.ports_of(id, &after.ports, &edit.add_ports, after.mode, entry)?;
         self.check_ingress(&after.ports)?;
         let networks = self.networks_after(&before, &edit.add_networks, &edit.remove_networks)?;
         let wanted = vips::Wanted {

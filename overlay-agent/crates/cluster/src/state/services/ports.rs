@@ -2,12 +2,35 @@
 
 use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
 
-use overlay_model::{EndpointMode, PortSpec, Protocol, PublishedPort, ServiceId};
+use overlay_model::{EndpointMode, PortSpec, Protocol, PublishMode, PublishedPort, ServiceId};
 
-use super::{super::Cluster, ServiceRefusal, check, requests::PortPattern};
+use super::{
+    super::{Change, Cluster, State, entry::Entry},
+    ServiceRefusal, check,
+    requests::PortPattern,
+};
 
 /// The range for automatically chosen ports, as in Docker.
 const AUTOMATIC_PORTS: RangeInclusive<u16> = 30_000..=32_767;
+
+impl State {
+    /// Whether a service could have both `dnsrr` and a port in the routing mesh after a change.
+    pub fn may_have_dnsrr_ports(&self, change: &Change) -> bool {
+        let is_ingress = |port: &PortSpec| port.mode == PublishMode::Ingress;
+        if let Change::CreateService(spec) = change {
+            return spec.mode == EndpointMode::Dnsrr && spec.ports.iter().any(is_ingress);
+        }
+        let (Change::UpdateService { service, edit }, Some(cluster)) = (change, &self.cluster)
+        else {
+            return false;
+        };
+        cluster.services.get(*service).is_some_and(|known| {
+            edit.mode.unwrap_or(known.mode) == EndpointMode::Dnsrr
+                && (edit.add_ports.iter().any(is_ingress)
+                    || known.ports.iter().any(|it| it.mode == PublishMode::Ingress))
+        })
+    }
+}
 
 impl Cluster {
     /// The ports of a service: the present and the requested ones. Requesting a present port only changes who may use it.
@@ -17,6 +40,7 @@ impl Cluster {
         present: &BTreeSet<PublishedPort>,
         requested: &[PortSpec],
         mode: EndpointMode,
+        entry: &Entry,
     ) -> Result<BTreeSet<PublishedPort>, ServiceRefusal> {
         if requested.iter().any(PortSpec::is_too_long) {
             return Err(ServiceRefusal::PortRange);
@@ -45,7 +69,7 @@ impl Cluster {
                 })?;
             ports.push(spec.at(free));
         }
-        check::ports(&ports, mode)?;
+        check::ports(&ports, mode, entry)?;
         for port in &ports {
             if let Some((other, theirs)) = self.services.conflicting(service, port) {
                 return Err(ServiceRefusal::PortInUse {

@@ -154,7 +154,7 @@ impl ServiceRefusal {
             Self::PortMasqueraded { .. } => "upgrade the managers, or choose a port below 61000",
             Self::PortTwice { .. } => "publish each port only once per protocol",
             Self::PortWithDnsrr { .. } => {
-                "use --endpoint-mode vip, or publish the port with mode=host"
+                "upgrade the managers, use --endpoint-mode vip, or publish the port with mode=host"
             }
             Self::PortInUse { .. } => {
                 "choose another port, or omit the published port to have one assigned"

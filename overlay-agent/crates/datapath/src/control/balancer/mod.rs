@@ -15,7 +15,7 @@ use std::{
 use earlier::Earlier;
 use installed::Installed;
 use numbers::Numbers;
-pub use numbers::usual_number;
+pub use numbers::{is_released, usual_number};
 use overlay_model::{Balanced, PeerId, ServiceChange, ServiceId};
 
 use super::{Key, Row, Tables, rings::Regions, tables::Published};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use overlay_model::{BackendId, FIRST_LOCAL_NUMBER, ServiceId};
+use overlay_model::{BackendId, FIRST_LOCAL_NUMBER, ServiceId, VipEntry};
 
 /// Assigns numbers, below those of endpoints that publish ports by themselves.
 #[derive(Debug)]
@@ -45,7 +45,9 @@ impl Numbers {
             return *number;
         }
         let mut number = usual_number(id);
-        while number == 0 || self.used.contains(&number) {
+        let is_reserved =
+            |number| id != ServiceId::RELEASED && number == usual_number(ServiceId::RELEASED);
+        while number == 0 || is_reserved(number) || self.used.contains(&number) {
             number = (number + 1) % FIRST_LOCAL_NUMBER;
         }
         self.used.insert(number);
@@ -64,6 +66,11 @@ impl Numbers {
 /// The number of a service, unless another one has it already.
 pub fn usual_number(id: ServiceId) -> u32 {
     id.bits() as u32 % FIRST_LOCAL_NUMBER
+}
+
+/// Whether the entry is for the address of a task that has ended.
+pub fn is_released(entry: &VipEntry) -> bool {
+    entry.service == usual_number(ServiceId::RELEASED)
 }
 
 #[cfg(test)]

@@ -225,6 +225,7 @@ impl Cluster {
 
     /// Updates the indexes after anything but a claim changed.
     fn index(&mut self) {
+        self.touch_released();
         let addresses = addresses(self.this, &self.view, &self.observed.failed);
         if addresses != self.addresses {
             self.addresses = addresses;
@@ -272,7 +273,7 @@ impl Cluster {
     }
 
     /// The narrowest lease around an address.
-    fn owner(&self, place: OverlayAddress) -> Option<Lease> {
+    pub(super) fn owner(&self, place: OverlayAddress) -> Option<Lease> {
         let longest = if place.address.is_ipv4() { 32 } else { 128 };
         let around = (0..=longest)
             .rev()

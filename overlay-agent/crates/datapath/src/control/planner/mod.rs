@@ -10,7 +10,9 @@ mod former_vips;
 mod listeners;
 mod local;
 pub mod probes;
+mod released;
 mod remote;
+mod removed;
 mod services;
 #[cfg(test)]
 mod services_tests;

@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash, Hasher},
+    sync::Arc,
 };
 
 use overlay_model::{
@@ -16,6 +17,8 @@ use overlay_model::{
 use super::{
     Cluster,
     former_vips::FormerVips,
+    released::{Released, Status},
+    removed::Removed,
     serving::{Serving, States},
 };
 use crate::control::policy::Subject;
@@ -35,6 +38,10 @@ pub(super) struct Services {
     suspects: BTreeSet<NodeId>,
     /// Addresses in networks that services have left.
     former: FormerVips,
+    removed: Removed,
+    /// The removed services whose last task has ended since [`Cluster::take_ended_services`].
+    ended: Vec<ServiceId>,
+    released: Released,
     /// Services that may have changed.
     touched: BTreeSet<ServiceId>,
 }
@@ -97,7 +104,8 @@ impl Cluster {
         if services.own.get(&place) == task.as_ref() {
             return;
         }
-        if let Some(before) = services.own.remove(&place) {
+        let before = services.own.remove(&place);
+        if let Some(before) = before {
             services.own_places.remove(before.service, place);
             services.touched.insert(before.service);
         }
@@ -105,7 +113,73 @@ impl Cluster {
             services.own.insert(place, task);
             services.own_places.insert(task.service, place);
             services.touched.insert(task.service);
+            self.note_use(place);
         }
+    }
+
+    /// An endpoint of this node has lost its address.
+    pub fn vacate(&mut self, place: OverlayAddress) {
+        let service = self.services.own.get(&place).map(|task| task.service);
+        self.note_end(place, self.this, service);
+        self.set_own_task(place, None);
+    }
+
+    fn note_end(&mut self, place: OverlayAddress, node: NodeId, service: Option<ServiceId>) {
+        let service = service.and_then(|id| self.service(id));
+        if service.is_some_and(ClusterService::is_of_docker) {
+            self.services.released.insert(place, node);
+            self.services.touched.insert(ServiceId::RELEASED);
+        }
+    }
+
+    fn note_use(&mut self, place: OverlayAddress) {
+        if self.services.released.remove(place) {
+            self.services.touched.insert(ServiceId::RELEASED);
+        }
+    }
+
+    /// Leases, nodes, networks or virtual IPs have changed.
+    pub(super) fn touch_released(&mut self) {
+        if !self.services.released.is_empty() {
+            self.services.touched.insert(ServiceId::RELEASED);
+        }
+    }
+
+    fn review_released(&mut self) -> Option<Balanced> {
+        let services = self
+            .view
+            .services
+            .values()
+            .chain(self.services.removed.all());
+        let vips: BTreeSet<OverlayAddress> = services.flat_map(|it| self.vips(it)).collect();
+        let mut released = std::mem::take(&mut self.services.released);
+        let refused = released.review(|place, node| {
+            let is_up =
+                self.view.members.contains_key(&node) && !self.observed.failed.contains(&node);
+            match self.owner(place) {
+                _ if !is_up || !self.has(place.vni) || vips.contains(&place) => Status::Unknown,
+                Some(lease) if lease.node == node => Status::Leased,
+                Some(_) => Status::Unknown,
+                None => Status::Free,
+            }
+        });
+        self.services.released = released;
+        refused
+    }
+
+    fn service(&self, id: ServiceId) -> Option<&ClusterService> {
+        let known = self.view.services.get(&id);
+        known.or(self.services.removed.get(id)).map(Arc::as_ref)
+    }
+
+    /// Whether Docker has removed a service whose tasks still run. They keep their connections, and get no new ones.
+    pub fn is_ending(&self, id: ServiceId) -> bool {
+        self.services.removed.get(id).is_some()
+    }
+
+    /// The services of which that is no longer true, and which the view lacks.
+    pub fn take_ended_services(&mut self) -> Vec<ServiceId> {
+        std::mem::take(&mut self.services.ended)
     }
 
     /// Takes over which nodes may be failing.
@@ -119,21 +193,32 @@ impl Cluster {
 
     /// The services that have changed since the last call; at the first, all.
     pub fn take_services(&mut self) -> Vec<ServiceChange> {
-        let touched = std::mem::take(&mut self.services.touched);
+        let mut touched = std::mem::take(&mut self.services.touched);
+        let has_ended =
+            |id: &ServiceId| self.is_ending(*id) && self.services.networks_of_tasks(*id).is_empty();
+        let ended: Vec<ServiceId> = touched.iter().copied().filter(has_ended).collect();
+        touched.extend(self.services.removed.forget(&ended, &self.view));
+        self.services.ended.extend(ended);
+        let has_released = touched.remove(&ServiceId::RELEASED);
         for id in &touched {
             let networks = self.services.networks_of_tasks(*id);
             let former = &mut self.services.former;
             former.keep(*id, |vni| networks.contains(&vni));
             self.index_servers(*id);
         }
-        let changed = touched.into_iter();
-        changed.map(|id| (id, self.balanced(id))).collect()
+        let released = has_released.then(|| (ServiceId::RELEASED, self.review_released()));
+        let changed = touched.into_iter().map(|id| (id, self.balanced(id)));
+        changed.chain(released).collect()
     }
 
     /// Networks whose claims are needed even if they do not exist here: tasks behind published ports are there, and
     /// every node answers at those.
     pub fn published(&self) -> BTreeSet<Vni> {
-        let services = self.view.services.values();
+        let services = self
+            .view
+            .services
+            .values()
+            .chain(self.services.removed.all());
         let published = services.filter(|service| service.ports.iter().any(is_ingress));
         let networks = published.flat_map(|service| {
             // In networks that the service has left, its tasks are draining.
@@ -159,9 +244,7 @@ impl Cluster {
             !services.is_empty()
         });
         if !self
-            .view
-            .services
-            .get(&id)
+            .service(id)
             .is_some_and(|service| self.concerns(service))
         {
             return;
@@ -190,7 +273,7 @@ impl Cluster {
 
     /// A service as this node balances it; `None`: not at all.
     fn balanced(&self, id: ServiceId) -> Option<Balanced> {
-        let service = self.view.services.get(&id)?;
+        let (service, is_removed) = (self.service(id)?, self.is_ending(id));
         let port_networks = self.port_networks(service);
         let left: BTreeSet<Vni> = self.services.former.networks_of(id).collect();
         let own_states: States = self
@@ -204,7 +287,7 @@ impl Cluster {
             &port_networks,
             &left,
         );
-        let takes_new = |vni, state| serving.takes_new(vni, state);
+        let takes_new = |vni, state| !is_removed && serving.takes_new(vni, state);
         let mut vips = self.vips(service);
         let former = self.services.former.of(id);
         vips.extend(former.filter(|place| self.present.contains(&place.vni)));
@@ -233,7 +316,7 @@ impl Cluster {
             .filter(|port| is_ingress(port) || !local.is_empty())
             .cloned()
             .collect();
-        if balanced.vips.is_empty() && balanced.ports.is_empty() {
+        if balanced.vips.is_empty() && balanced.ports.is_empty() && !is_removed {
             return None;
         }
         let has_vip = |vni| balanced.vips.iter().any(|vip| vip.vni == vni);
@@ -251,7 +334,8 @@ impl Cluster {
             });
             let local = local.iter().map(|(place, task)| (*place, *task));
             let tasks = local.chain(others);
-            let tasks = tasks.filter(|(place, _)| has_vip(place.vni) || is_published(place.vni));
+            let tasks = tasks
+                .filter(|(place, _)| is_removed || has_vip(place.vni) || is_published(place.vni));
             tasks.collect::<BTreeMap<OverlayAddress, Task>>()
         };
         let mut tasks = all(Standing::Up);
@@ -264,20 +348,25 @@ impl Cluster {
         if service.balance() == Balance::Local {
             prefer_local(&mut tasks);
         }
+        balanced.tasks = tasks;
+        if is_removed {
+            // The next service with these ports may be on another driver.
+            (balanced.yielded, balanced.dockers) = (balanced.ports.clone(), balanced.ports.clone());
+            return Some(balanced);
+        }
         balanced.yielded = balanced
             .ports
             .iter()
             .filter(|it| serving.yields(it))
             .cloned()
             .collect();
-        if !tasks.values().any(|task| task.is_open) {
+        if !balanced.tasks.values().any(|task| task.is_open) {
             // Clients that skip the host's rules must not be refused either.
             balanced.ports.retain(|port| !serving.yields(port));
             balanced.yielded.clear();
         }
         let dockers = balanced.ports.iter().filter(|it| serving.is_dockers(it));
         balanced.dockers = dockers.cloned().collect();
-        balanced.tasks = tasks;
         Some(balanced)
     }
 
@@ -368,12 +457,19 @@ impl Cluster {
 
     /// Marks every service.
     pub(super) fn touch_all(&mut self) {
-        let all = self.view.services.keys().copied();
+        let all = self
+            .view
+            .services
+            .keys()
+            .chain(self.services.removed.all().map(|it| &it.id));
+        let all: Vec<ServiceId> = all.copied().collect();
         self.services.touched.extend(all);
     }
 
     /// Marks the services that the managers changed.
     pub(super) fn touch_changed(&mut self, before: &ClusterView) {
+        let changed = self.services.removed.apply(before, &self.view);
+        self.services.touched.extend(changed);
         if self.ingress() != ingress_of(before) {
             self.touch_all();
         }
@@ -394,7 +490,11 @@ impl Cluster {
 
     /// Marks the services of these networks.
     pub(super) fn touch_networks(&mut self, networks: &BTreeSet<Vni>) {
-        let services = self.view.services.values();
+        let services = self
+            .view
+            .services
+            .values()
+            .chain(self.services.removed.all());
         let touched =
             services.filter(|service| service.networks.keys().any(|vni| networks.contains(vni)));
         self.services
@@ -425,6 +525,10 @@ impl Cluster {
         let service = |known: Option<(NodeId, Option<overlay_model::TaskClaim>, u64)>| {
             known.and_then(|(_, task, _)| Some(task?.service))
         };
+        match (before, after) {
+            (Some((node, ..)), None) => self.note_end(place, node, service(before)),
+            _ => self.note_use(place),
+        }
         if let Some(service) = service(before) {
             self.services.others.remove(service, place);
             self.services.touched.insert(service);

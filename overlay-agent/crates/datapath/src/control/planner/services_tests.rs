@@ -5,7 +5,7 @@ use std::{
 };
 
 use overlay_model::{
-    Balanced, Claim, ClusterNetwork, ClusterService, ClusterView, NodeId, OverlayAddress,
+    Balanced, Claim, ClusterNetwork, ClusterService, ClusterView, Lease, NodeId, OverlayAddress,
     PublishMode, ServiceChange, ServiceId, TaskState, Vni,
 };
 
@@ -435,5 +435,106 @@ fn with_balance_local_tasks_of_other_nodes_are_open_only_while_none_here_is() {
             "{balance} {state}"
         );
         assert_eq!(balanced.is_by_client, balance == "client");
+    }
+}
+
+/// Docker's service 1 with a port, and a task on node 2 that has the lease of its address.
+fn with_dockers_task() -> (Cluster, ClusterView) {
+    let mut view = view(2);
+    let service = service_of(&mut view, 1);
+    service
+        .labels
+        .insert(ClusterService::OF_DOCKER.to_owned(), String::new());
+    service.ports.insert(port(PublishMode::Ingress));
+    view.leases.insert(lease_of(2));
+    let mut cluster = cluster(view.clone());
+    announce(&mut cluster, place(1, 9), 2, 1, TaskState::Running);
+    cluster.take_services();
+    (cluster, view)
+}
+
+fn lease_of(holder: u8) -> Lease {
+    Lease {
+        vni: vni(1),
+        block: place(1, 9).address.into(),
+        node: node(holder),
+        index: 1,
+    }
+}
+
+fn change_of(cluster: &mut Cluster, service: ServiceId) -> Option<Balanced> {
+    let mut changes = cluster.take_services().into_iter();
+    changes.find(|(id, _)| *id == service)?.1
+}
+
+#[test]
+fn a_removed_service_keeps_its_tasks_and_whatever_no_other_takes() {
+    let (mut cluster, mut view) = with_dockers_task();
+
+    let removed = view.services.remove(&id(1)).unwrap();
+    cluster.set_view(Arc::new(view.clone()));
+    let kept = change_of(&mut cluster, id(1)).unwrap();
+    assert!(!kept.tasks[&place(1, 9)].is_open);
+    assert_eq!((kept.vips.len(), &kept.yielded), (1, &removed.ports));
+
+    let next = service_of(&mut view, 2);
+    (next.ports, next.networks) = (removed.ports.clone(), removed.networks.clone());
+    cluster.set_view(Arc::new(view.clone()));
+    let kept = change_of(&mut cluster, id(1)).unwrap();
+    assert_eq!(
+        (kept.tasks.len(), kept.vips.len(), kept.ports.len()),
+        (1, 0, 0)
+    );
+    view.services.clear();
+    cluster.set_view(Arc::new(view));
+    assert_eq!(change_of(&mut cluster, id(1)).unwrap().ports, removed.ports);
+    assert_eq!(cluster.take_ended_services(), []);
+
+    cluster.claim(place(1, 9), None);
+    assert!(cluster.take_services().contains(&(id(1), None)));
+    assert_eq!(cluster.take_ended_services(), [id(1)]);
+}
+
+#[test]
+fn an_address_refuses_from_the_end_of_its_lease_until_its_next_use() {
+    for is_leased_first in [true, false] {
+        let (mut cluster, mut view) = with_dockers_task();
+        cluster.claim(place(1, 9), None);
+        assert_eq!(change_of(&mut cluster, ServiceId::RELEASED), None);
+
+        view.leases.clear();
+        cluster.set_view(Arc::new(view.clone()));
+        let released = change_of(&mut cluster, ServiceId::RELEASED).unwrap();
+        assert_eq!(released.vips, [place(1, 9)].into());
+
+        if is_leased_first {
+            view.leases.insert(lease_of(3));
+            cluster.set_view(Arc::new(view));
+        } else {
+            announce(&mut cluster, place(1, 9), 3, 1, TaskState::Starting);
+        }
+        assert!(
+            cluster
+                .take_services()
+                .contains(&(ServiceId::RELEASED, None))
+        );
+    }
+}
+
+#[test]
+fn the_address_of_a_node_that_has_failed_or_left_does_not_refuse() {
+    for has_failed in [true, false] {
+        let (mut cluster, mut view) = with_dockers_task();
+        cluster.claim(place(1, 9), None);
+
+        view.leases.clear();
+        if has_failed {
+            cluster.set_failed([node(2)].into());
+        } else {
+            view.members.remove(&node(2));
+        }
+        cluster.set_view(Arc::new(view));
+
+        assert_eq!(change_of(&mut cluster, ServiceId::RELEASED), None);
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use overlay_model::{BackendEntry, BackendId, EndpointEntry, ServiceChange, ServiceId, Vni};
 
 use super::{Change, Datapath, HostNetwork, OperationError, Reconciler, Underlay, changes};
-use crate::control::{Balancer, Key, Row, Tables, order::rank};
+use crate::control::{Balancer, Key, Row, Tables, balancer::is_released, order::rank};
 
 /// A backend that was removed: flows to it are dead.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -153,7 +153,7 @@ fn balanced_marks(tables: &Tables, writes: &[Change]) -> Vec<Change> {
     let networks: BTreeSet<Vni> = writes
         .iter()
         .filter_map(|change| match change {
-            Change::Put(Row::Vip(place, _)) => Some(place.vni),
+            Change::Put(Row::Vip(place, entry)) if !is_released(entry) => Some(place.vni),
             Change::Put(_) | Change::Remove(_) => None,
         })
         .collect();
