@@ -8,6 +8,7 @@ mod beside_docker;
 mod breaks;
 mod bridge;
 mod damage;
+mod dense;
 mod direct_routing;
 mod edge;
 mod encryption;

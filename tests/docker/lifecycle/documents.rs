@@ -108,7 +108,39 @@ fn the_stacks_run_in_dockers_swarm() {
 
 #[test]
 #[ignore = "`cargo xtask test package` makes the package"]
-fn traefik_serves_a_stack_and_sees_its_clients() {
+fn the_members_of_etcd_become_healthy_by_finding_each_other() {
+    const IMAGE: &str = "quay.io/coreos/etcd:v3.4.16";
+    let has_etcd = std::env::var_os("OVERLAY_ETCD").is_some();
+    overlay_tests::require(has_etcd, "etcd in OVERLAY_ETCD, or micromamba");
+    let scene = swarm_with_the_plugin();
+    for name in ["etcd", "etcdctl"] {
+        let program = named("OVERLAY_ETCD").with_file_name(name);
+        scene.0.share(&program, name).expect("a copy");
+    }
+    for place in [A, B] {
+        scene.sh(place, &format!(
+            "id=$(docker create box:1); for name in etcd etcdctl; do docker cp /share/$name $id:/usr/bin; done
+            docker commit --change 'CMD [\"etcd\"]' $id {IMAGE}; docker rm $id"
+        ));
+    }
+    let example = Document::example(&scene, "etcd.yaml");
+
+    scene.sh(
+        A,
+        &example.says("docker stack deploy --compose-file etcd.yaml store"),
+    );
+
+    scene.await_success(A, "overlay service ls | grep 'store_etcd.*3/3'");
+    let client = format!("docker run --rm --network store_default {IMAGE} etcdctl --endpoints");
+    scene.sh(A, &format!("{client} etcd:2379 put colour blue"));
+    for member in 1..=3 {
+        let get = format!("{client} etcd-{member}:2379 get --print-value-only colour");
+        assert_eq!(scene.sh(B, &get), "blue");
+    }
+}
+
+/// Two hosts. The first has Traefik's image.
+pub(super) fn swarm_with_traefik() -> Scene {
     let has_traefik = std::env::var_os("OVERLAY_TRAEFIK").is_some();
     overlay_tests::require(has_traefik, "Traefik in OVERLAY_TRAEFIK, or micromamba");
     let scene = swarm_with_the_plugin();
@@ -124,6 +156,13 @@ fn traefik_serves_a_stack_and_sees_its_clients() {
         )
     );
     scene.sh(A, TRAEFIK);
+    scene
+}
+
+#[test]
+#[ignore = "`cargo xtask test package` makes the package"]
+fn traefik_serves_a_stack_and_sees_its_clients() {
+    let scene = swarm_with_traefik();
     let guide = Document::read("docs/proxy.md");
     let await_status = |place: usize, host: &str, status: &str| {
         let mut curl = scene.client().command("curl");

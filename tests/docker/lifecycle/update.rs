@@ -37,7 +37,7 @@ fn a_rolling_update_under_load_loses_no_request() {
 
 impl Scene {
     /// A published port at hosts a and b, by TCP and by UDP.
-    fn answering_by_both_protocols(&self, port: u16) -> Vec<Target> {
+    pub(crate) fn answering_by_both_protocols(&self, port: u16) -> Vec<Target> {
         let kinds = [RequestKind::Http, RequestKind::Udp];
         let targets = [A, B]
             .map(|place| {

@@ -1,5 +1,6 @@
 //! `cargo xtask test`: runs the test suites, and installs everything they need except Rust.
 
+mod conda;
 mod guests;
 mod nextest;
 mod nightly;
@@ -11,7 +12,6 @@ mod run;
 mod selection;
 mod suite;
 mod summary;
-mod traefik;
 mod upgrade;
 
 use std::{path::PathBuf, process::ExitCode};

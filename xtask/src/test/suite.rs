@@ -9,9 +9,10 @@ use overlay_tests::{
 };
 
 use super::{
+    conda,
     guests::{self, ENCRYPTED, Guest},
     selection::{Selection, UNIT},
-    traefik, upgrade,
+    upgrade,
 };
 use crate::{
     build::{self, ToolOptions},
@@ -185,6 +186,7 @@ impl Suite {
                     "lifecycle",
                     &[
                         "documents::",
+                        "proxy::",
                         "earlier_plugin::",
                         "host::",
                         "release::",
@@ -200,6 +202,7 @@ impl Suite {
                     &[
                         "apps::",
                         "documents::",
+                        "proxy::",
                         "earlier_plugin::",
                         MESH,
                         "release::",
@@ -381,10 +384,12 @@ fn packaged(settings: &Settings<'_>) -> Result<Vec<(&'static str, PathBuf)>> {
         (binaries::FORMER, upgrade::programs(from)?),
         (TREE, RootfsBuilder(tooling.install()).hosts()?),
     ]);
-    match traefik::program(tooling.install()) {
-        Ok(program) => files.push((traefik::VARIABLE, program)),
-        // Its test reports that it could not run.
-        Err(error) => eprintln!("warning: {error:#}"),
+    for program @ [variable, ..] in conda::PROGRAMS {
+        match conda::program(program, tooling.install()) {
+            Ok(path) => files.push((variable, path)),
+            // Its tests report that they could not run.
+            Err(error) => eprintln!("warning: {error:#}"),
+        }
     }
     Ok(files)
 }
