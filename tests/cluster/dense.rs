@@ -11,7 +11,7 @@ const CONTAINERS: u32 = 1100;
 
 #[test]
 fn eleven_hundred_containers_of_one_host_answer_another_host() {
-    let swarm = Swarm::new(&["a", "b"], 1).expect("a swarm");
+    let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
     swarm
         .network("dense", &["--subnet=10.2.0.0/16"])
         .expect("a network");
