@@ -31,7 +31,7 @@ reasons! {
     /// Headers end before the packet does, or contradict each other.
     Malformed = 1, "malformed", "a header is truncated or inconsistent; check the sender";
     /// The host-side interface is not in `INTERFACE`.
-    UnknownInterface = 2, "unknown-interface", "the endpoint is being attached or was removed; run `overlay audit` to repair the tables";
+    UnknownInterface = 2, "unknown-interface", "the endpoint is being attached or was removed; run `overlay repair` to repair the tables";
     /// The Ethernet source is not the endpoint's.
     SpoofedMac = 3, "spoofed-mac", "the container used a source MAC address that is not its own; source-check=off allows unused addresses";
     /// The IP source (or ARP sender) is not the endpoint's.
@@ -54,7 +54,7 @@ reasons! {
     TooBig = 12, "too-big", "an ICMP error or non-first fragment exceeds the path MTU to the peer; no ICMP error may be sent for such \
          packets";
     /// The peer of a route is missing from `PEER`.
-    NoPeer = 13, "no-peer", "a route refers to a node that is missing from the tables; run `overlay audit` to repair them";
+    NoPeer = 13, "no-peer", "a route refers to a node that is missing from the tables; run `overlay repair` to repair them";
     /// The underlay has no route to the peer.
     NoUnderlay = 14, "no-underlay", "the host has no route to the peer's address";
     /// The kernel refused a change after the packet had been changed in part.
@@ -111,7 +111,7 @@ reasons! {
     /// No container has the transit address.
     UnusedTransitAddress = 55, "nobody-behind", "the host sent a packet to a transit address that is not assigned to any container";
     /// Too big for the container behind a transit address.
-    TooBigInside = 56, "too-big-inside", "the packet exceeds the MTU of the container's network; run `overlay audit` to correct the gateway's MTU";
+    TooBigInside = 56, "too-big-inside", "the packet exceeds the MTU of the container's network; run `overlay repair` to correct the gateway's MTU";
     /// IPv6 extension headers hide the transport header, so the checksum cannot be found.
     ExtensionHeaders = 57, "extension-headers", "the packet has IPv6 extension headers that outside access does not support";
     /// An ICMP error, a reset or an abort that was not sent, because there were too many.
@@ -149,7 +149,7 @@ reasons! {
          this node's are stale, or the packet is forged";
     /// A packet of an encrypted network was about to leave unencrypted.
     Unencrypted = 82, "unencrypted", "a packet in an encrypted network was about to be sent unencrypted because the kernel's xfrm policies are \
-         missing; run `overlay audit` to restore them";
+         missing; run `overlay repair` to restore them";
     /// A packet without a tunnel is not from a peer's address at that peer's device.
     DirectRefused = 83, "direct-refused", "a packet for a network with direct routing arrived from an address that no node on that interface has; the \
          sender has just started, or the packet is forged";

@@ -249,7 +249,9 @@ impl Underlay {
 
 fn host_namespace(session: &Session, label: &str) -> Result<Namespace> {
     let namespace = session.namespace(label)?;
-    namespace.sysctl("net.ipv6.conf.default.accept_dad", "0")?;
+    if std::path::Path::new("/proc/sys/net/ipv6").exists() {
+        namespace.sysctl("net.ipv6.conf.default.accept_dad", "0")?;
+    }
     Ok(namespace)
 }
 

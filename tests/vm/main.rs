@@ -7,6 +7,7 @@ mod disturbance;
 mod driver;
 mod encryption;
 mod external_keys;
+mod hardened;
 mod host_ipsec;
 mod kernel;
 mod netkit;

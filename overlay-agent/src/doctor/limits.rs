@@ -5,6 +5,7 @@ use overlay_metrics::{Limit, LimitKind};
 use overlay_model::count;
 
 use super::{finding, is_nearly_full, some_of};
+use crate::host_network::docker_bridges::MAX_PORTS;
 
 /// `waiting` is the number of tasks to which Docker has given no addresses.
 pub(super) fn nearly_full(limits: &[Limit], waiting: u64) -> Vec<Check> {
@@ -20,6 +21,23 @@ pub(super) fn nearly_full(limits: &[Limit], waiting: u64) -> Vec<Check> {
         .map(|it| ingress(it, waiting));
     let bridges = bridges(&of(&[LimitKind::Bridge]));
     [subnets, ingress, bridges].into_iter().flatten().collect()
+}
+
+/// Bridges that have nearly as many ports as the kernel's `backlog` has places.
+pub(super) fn flooding(limits: &[Limit], backlog: usize) -> Option<Check> {
+    let bridges = limits.iter().filter(|it| it.kind == LimitKind::Bridge);
+    let fullest = bridges.max_by_key(|it| it.used)?;
+    let (Limit { used, network, .. }, places) = (fullest, backlog as u64);
+    (backlog <= MAX_PORTS && is_nearly_full(*used, places)).then(|| {
+        finding(
+            *used > places,
+            "bridge ports",
+            format!(
+                "the bridge of Docker's network {network} has {used} ports; beyond {backlog}, the oldest containers get no ARP requests"
+            ),
+            "run `sysctl -w net.core.netdev_max_backlog=4096`, and add that setting to a file in /etc/sysctl.d",
+        )
+    })
 }
 
 /// Released addresses of these subnets are reused at once.
@@ -95,6 +113,25 @@ mod tests {
             let verdict = nearly_full(&[limit], waiting).pop().map(|it| it.verdict);
 
             assert_eq!(verdict, expected, "{kind:?} with {used}");
+        }
+    }
+
+    #[test]
+    fn a_bridge_warns_before_it_outgrows_the_backlog() {
+        for (used, backlog, expected) in [
+            (787, 1000, None),
+            (900, 1000, Some(Warn)),
+            (1001, 1000, Some(Fail)),
+            (1001, 4096, None),
+        ] {
+            let bridge = Limit {
+                kind: LimitKind::Bridge,
+                network: "docker_gwbridge".to_owned(),
+                used,
+                size: 1023,
+            };
+
+            assert_eq!(flooding(&[bridge], backlog).map(|it| it.verdict), expected);
         }
     }
 }

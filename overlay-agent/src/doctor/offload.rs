@@ -79,9 +79,11 @@ fn judge(card: &Nic, port: u16, is_beside_docker: bool) -> Option<Check> {
         Some(warn(
             NAME,
             format!(
-                "{name} ({driver}) offloads VXLAN at port 4789, but this cluster uses {port}: {COST}"
+                "{name} ({driver}) offloads VXLAN at ports 4789 and 8472, but this cluster uses {port}: {COST}"
             ),
-            "this only affects performance; to free port 4789, create Docker Swarm with `docker swarm init --data-path-port 4788`",
+            "this only affects performance; it also offloads port 8472, which works beside Docker Swarm. Before the first `overlay setup` \
+             or network, run `overlay-agent enable-plugin`, `overlay swarm init --data-path-port 8472` and `overlay swarm update \
+             --follow-docker` on a manager",
         ))
     } else if WITH_ONE_PORT.contains(&driver.as_str()) && is_beside_docker {
         Some(warn(
@@ -110,6 +112,7 @@ mod tests {
         for (driver, splits_tunnels, port, is_beside_docker, expected) in [
             ("vmxnet3", true, 4788, true, Some(Warn)),
             ("vmxnet3", true, 4789, true, None),
+            ("vmxnet3", true, 8472, true, None),
             ("vmxnet3", false, 4788, true, Some(Ok)),
             ("bnxt_en", true, 4789, true, Some(Warn)),
             ("bnxt_en", true, 4789, false, None),

@@ -13,6 +13,15 @@ pub(crate) const MAX_PORTS: usize = 1023;
 /// Where dockerd keeps its network namespaces, with the default `exec-root`.
 pub(crate) const NAMESPACES: &str = "/var/run/docker/netns";
 
+/// `net.core.netdev_max_backlog`. A bridge floods a broadcast through a queue of this length, so further ports get no ARP requests
+/// (<https://github.com/moby/moby/issues/44973>). Only the initial network namespace shows it; others assume the default.
+pub(crate) fn backlog() -> usize {
+    const DEFAULT: usize = 1000;
+    let text = fs::read_to_string("/proc/sys/net/core/netdev_max_backlog");
+    let length = text.ok().and_then(|text| text.trim().parse().ok());
+    length.unwrap_or(DEFAULT)
+}
+
 /// `None` if the network has no bridge here.
 pub(crate) fn count_ports(network: &EngineNetwork) -> Option<usize> {
     match network.driver.as_str() {

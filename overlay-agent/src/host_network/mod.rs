@@ -76,7 +76,7 @@ pub(crate) use pools::{Overlap, PoolUsers, overlap, routes_into};
 pub(crate) use reserve::MAX_SOCKETS;
 use reserve::{ReserveError, Reserved};
 pub(crate) use rules::{TABLE as RULES_TABLE, is_own_table, release as release_ports};
-pub(crate) use sysctl::make_writable as make_sysctls_writable;
+pub(crate) use sysctl::{has_ipv6, make_writable as make_sysctls_writable};
 pub(crate) use tc::KernelTraffic;
 use tunnel::Tunnel;
 pub(crate) use tunnel::{NAME as TUNNEL_NAME, TunnelError, holder_of};

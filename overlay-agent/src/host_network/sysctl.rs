@@ -106,7 +106,7 @@ pub(super) fn keeping_advertised_routes(
     accept("2").and_then(|()| enable()).and(accept("1"))
 }
 
-pub(super) fn has_ipv6() -> bool {
+pub(crate) fn has_ipv6() -> bool {
     Path::new(IPV6).exists()
 }
 

@@ -13,7 +13,10 @@ use tracing::{info, warn};
 
 use super::{Allocation, Owner, gateway_record::GatewayRecord};
 use crate::{
-    host_network::{docker_bridges::MAX_PORTS, docker_gateway, docker_ranges, reliance},
+    host_network::{
+        docker_bridges::{MAX_PORTS, backlog},
+        docker_gateway, docker_ranges, reliance,
+    },
     shared::Directory,
 };
 
@@ -91,7 +94,7 @@ fn choose(facts: Facts) -> GatewayChoice {
 }
 
 /// How many ports may be in use on a bridge with this subnet before our containers get no more.
-fn port_limit(subnet: Option<IpNet>, pools: TransitPools) -> usize {
+fn port_limit(subnet: Option<IpNet>, pools: TransitPools, backlog: usize) -> usize {
     let size = |net: IpNet| 1_usize << (net.max_prefix_len() - net.prefix_len()).min(24);
     let capacity = subnet.map_or(MAX_PORTS, |subnet| {
         let transit = pools.ipv4.filter(|pool| subnet.contains(pool));
@@ -99,6 +102,8 @@ fn port_limit(subnet: Option<IpNet>, pools: TransitPools) -> usize {
         let taken = 3 + transit.map_or(0, size);
         size(subnet).saturating_sub(taken).min(MAX_PORTS)
     });
+    // Other packets are in that queue, too.
+    let capacity = capacity.min(backlog - backlog / 10);
     capacity - capacity.div_ceil(RESERVE)
 }
 
@@ -201,7 +206,8 @@ impl Owner {
         }
         let ports = docker_ranges::ports(docker_gateway::NAME).count();
         let used = ports.max(served.len()) + waiting.difference(&served).count();
-        used < port_limit(docker_gateway::subnet(), self.reconciler.transit_pools())
+        let pools = self.reconciler.transit_pools();
+        used < port_limit(docker_gateway::subnet(), pools, backlog())
     }
 
     /// A new host decides now, and for good. While it cannot read its firewall, containers get the gateway that rules may rely on.
@@ -392,9 +398,10 @@ mod tests {
                 ipv4: pool.parse().ok(),
                 ..TransitPools::default()
             };
-            port_limit(subnet.parse().ok(), pools)
+            port_limit(subnet.parse().ok(), pools, 4000)
         };
 
+        assert_eq!(port_limit(None, TransitPools::default(), 1000), 787);
         assert_eq!(limit("", ""), 895);
         assert_eq!(limit("172.18.0.0/16", "172.18.128.0/17"), 895);
         assert_eq!(limit("10.9.0.0/22", "10.9.2.0/23"), 445);

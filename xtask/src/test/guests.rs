@@ -54,6 +54,7 @@ const USUAL: [(&str, &[&str]); 2] = [
             "netkit::",
             ENCRYPTION,
             BEHIND_NAT,
+            HARDENED,
             "gro_of_esp_and_forced_udp",
         ],
     ),
@@ -68,6 +69,9 @@ const DIRECT_ROUTING: [&str; 2] = ["crosses_an_ipv4_link_without", "a_port_rule_
 /// The quick run's other tests, on [`WITH_ESP`].
 const ENCRYPTION: &str = "sealed_repaired_and_given_new_keys";
 const BEHIND_NAT: &str = "one_node_behind_nat";
+
+/// The test whose kernel is booted without IPv6.
+const HARDENED: &str = "hardened::";
 
 /// Parts of the names of the tests for arm64.
 const ON_ARM64: [&str; 3] = [
@@ -150,6 +154,10 @@ impl Machine {
         let xtask = env::current_exe().context("could not find the path of xtask")?;
         let mut command = vec![xtask.display().to_string(), "vm".to_owned()];
         command.extend_from_slice(&self.options);
+        command.extend(
+            name.starts_with(HARDENED)
+                .then(|| "--append=ipv6.disable=1".to_owned()),
+        );
         command.extend(["--", "env"].map(str::to_owned));
         command.extend_from_slice(&self.variables);
         command.extend_from_slice(&self.prefix);

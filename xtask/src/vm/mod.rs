@@ -52,6 +52,10 @@ pub(crate) struct Options {
     #[arg(long, value_name = "MODEL")]
     card: Option<String>,
 
+    /// Add to the kernel's command line, such as `ipv6.disable=1`
+    #[arg(long, value_name = "OPTIONS", default_value = "")]
+    append: String,
+
     /// Download the latest kernel and tools instead of using cached ones
     #[arg(long)]
     update: bool,
@@ -74,6 +78,8 @@ pub(crate) struct Guest {
     /// Directories in which changes are kept.
     shares: Vec<PathBuf>,
     card: Option<String>,
+    /// Further options of the kernel.
+    append: String,
     /// Whether all cards are virtio with offloads, also for tunnels. That takes a newer QEMU.
     has_offloads: bool,
     directory: PathBuf,
@@ -92,6 +98,7 @@ impl Guest {
             timeout,
             shares: Vec::new(),
             card: None,
+            append: String::new(),
             has_offloads: false,
             directory: workspace::root().to_owned(),
             command,
@@ -171,6 +178,7 @@ fn guest(options: &Options) -> Result<Guest> {
         timeout: Duration::from_secs(options.timeout),
         shares: options.share.iter().map(absolute).collect::<Result<_>>()?,
         card: options.card.clone(),
+        append: options.append.clone(),
         has_offloads: false,
         directory: env::current_dir().context("could not get the current directory")?,
         command: options.command.clone(),

@@ -245,7 +245,11 @@ fn command(
         .arg(kernel.vmlinux())
         .arg("-initrd")
         .arg(kernel.initramfs())
-        .args(["-append", &format!("console={console} {KERNEL_ARGUMENTS}")])
+        .arg("-append")
+        .arg(format!(
+            "console={console} {KERNEL_ARGUMENTS} {}",
+            guest.append
+        ))
         .arg("-chardev")
         .arg(value("file,id=console,path=", &exchange.console(), ""))
         .args(["-serial", "chardev:console"])

@@ -37,7 +37,7 @@ pub(super) fn at_ports(shared: &Shared, ruleset: &Ruleset) -> Option<Check> {
 
 /// These programs translate ports of their own.
 fn is_of_program(chain: &Chain) -> bool {
-    ["firewalld", "kube-proxy"].contains(&chain.table.as_str())
+    ["docker-bridges", "firewalld", "kube-proxy"].contains(&chain.table.as_str())
         || ["DOCKER", "KUBE-"]
             .iter()
             .any(|it| chain.name.starts_with(it))

@@ -119,6 +119,9 @@ fn conditions<'w, 'a>(
             words = &words[length..];
         } else if is_for_others(words, packet) {
             return None;
+        } else if let ["meta", "secpath" | "ipsec", "missing" | "exists", rest @ ..] = words {
+            // Docker's rules for an encrypted network begin so, and name their port afterwards.
+            (reach, words) = (reach.and(Match::Unknown)?, rest);
         } else if let Some((matched, length)) = condition(words, packet) {
             // nft lists `--ctstate ESTABLISHED,DNAT` of iptables without the first half.
             let is_shortened = is_of_iptables

@@ -88,6 +88,7 @@ fn a_packet_is_dropped_only_if_that_is_certain() {
 #[test]
 fn a_packet_passes_only_if_that_is_certain() {
     for allows in [
+        "meta secpath missing udp dport 4789 @th,96,24 0x1001 counter packets 0 bytes 0 drop",
         "",
         "tcp dport 7946 accept\ndrop",
         "udp dport != 53 drop",

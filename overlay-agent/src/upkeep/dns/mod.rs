@@ -32,7 +32,7 @@ use stored::Listener;
 use tokio::{sync::mpsc, time::sleep};
 
 use crate::{
-    host_network::{DNS_ADDRESSES, DNS_PORT},
+    host_network::{DNS_ADDRESSES, DNS_PORT, has_ipv6},
     owner::EndpointChange,
     shared::{Names, Shared},
 };
@@ -100,18 +100,22 @@ fn close_unwanted(shared: &Shared) {
     stored::close_all_but(wanted, shared.dns_namespace.is_some());
 }
 
+/// A kernel that was booted with `ipv6.disable=1` cannot have the default IPv6 address.
+fn configured(shared: &Shared) -> impl Iterator<Item = IpAddr> {
+    let all = shared.settings.dns.addresses.iter().copied();
+    all.filter(|address| address.is_ipv4() || has_ipv6() || !DNS_ADDRESSES.contains(address))
+}
+
 /// Where the server listens. The default addresses belong to the gateway, which only exists with outside access.
 pub(crate) fn addresses(shared: &Shared) -> Vec<IpAddr> {
-    let configured = shared.settings.dns.addresses.iter().copied();
-    configured
+    configured(shared)
         .filter(|address| shared.settings.outside.enabled || !DNS_ADDRESSES.contains(address))
         .collect()
 }
 
 /// Where the server listens in its own namespace.
 fn addresses_inside(shared: &Shared) -> Vec<IpAddr> {
-    let configured = shared.settings.dns.addresses.iter().copied();
-    configured
+    configured(shared)
         .filter(|address| shared.dns_namespace.is_some() && DNS_ADDRESSES.contains(address))
         .collect()
 }

@@ -80,7 +80,7 @@ pub(super) fn send(
     }) {
         return false;
     }
-    let walk = if outgoing.walk == Walk::Encapsulated {
+    let walk = if matches!(outgoing.walk, Walk::Encapsulated | Walk::Balanced) {
         Walk::DirectSent
     } else {
         outgoing.walk

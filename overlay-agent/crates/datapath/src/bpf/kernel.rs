@@ -90,7 +90,7 @@ impl Inspect for KernelInspector {
             }
             (_, AttachMode::Clsact) => {
                 let traffic = &mut **self.traffic.borrow_mut();
-                clsact::is_attached(traffic, program_name(hook.program), hook, program_id)
+                clsact::is_attached(traffic, hook, &self.program_ids)
             }
         };
         is_attached.map_err(|error| failed("look up", attachment(hook), error))
@@ -348,7 +348,7 @@ impl Datapath for KernelDatapath {
             }
             (_, AttachMode::Clsact) => {
                 let traffic = &mut **self.inspector.traffic.get_mut();
-                clsact::detach(traffic, program_name(hook.program), hook)
+                clsact::detach(traffic, hook, &self.inspector.program_ids)
             }
         };
         detached.map_err(|error| failed("detach", attachment(hook), error))
@@ -360,7 +360,8 @@ impl Datapath for KernelDatapath {
             AttachMode::Tcx => pinned,
             AttachMode::Clsact => pinned.and_then(|mut hooks| {
                 hooks.retain(|hook| !Program::OF_DEVICES.contains(&hook.program));
-                hooks.extend(filters(&mut **self.inspector.traffic.borrow_mut())?);
+                let traffic = &mut **self.inspector.traffic.borrow_mut();
+                hooks.extend(filters(traffic, &self.inspector.program_ids)?);
                 Ok(hooks)
             }),
         };
@@ -390,12 +391,15 @@ fn warn_uncounted(ifindex: u32, outcome: Result<(), Error>) {
 }
 
 /// Our filters on every device.
-fn filters(traffic: &mut dyn TrafficControl) -> Result<Vec<Hook>, Error> {
+fn filters(
+    traffic: &mut dyn TrafficControl,
+    ids: &BTreeMap<Program, u32>,
+) -> Result<Vec<Hook>, Error> {
     let mut hooks = Vec::new();
     for ifindex in traffic.devices()? {
         for program in Program::OF_DEVICES {
             let hook = Hook { program, ifindex };
-            let filters = clsact::ours(traffic, hook, program_name(program))?;
+            let filters = clsact::ours(traffic, hook, ids)?;
             hooks.extend(filters.first().map(|_| hook));
         }
     }

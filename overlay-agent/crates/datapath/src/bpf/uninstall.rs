@@ -1,13 +1,14 @@
 //! Removes everything that an agent ever attached, pinned or mounted.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
 };
 
 use overlay_files::{FileError, if_exists};
 
-use super::{Error, attach::clsact, pins, program_name};
+use super::{Error, attach::clsact, pins};
 use crate::control::{Hook, Program, TrafficControl};
 
 /// The directory that records the qdiscs that were added.
@@ -27,10 +28,9 @@ pub fn remove_filters(run_dir: &Path, traffic: &mut dyn TrafficControl) -> Resul
     let mut count = 0;
     for ifindex in traffic.devices()? {
         for program in Program::OF_DEVICES {
-            let name = program_name(program);
             let hook = Hook { program, ifindex };
-            count += clsact::ours(traffic, hook, name)?.len();
-            clsact::detach(traffic, name, hook)?;
+            count += clsact::ours(traffic, hook, &BTreeMap::new())?.len();
+            clsact::detach(traffic, hook, &BTreeMap::new())?;
         }
     }
     let added_qdiscs = added_qdiscs(run_dir);

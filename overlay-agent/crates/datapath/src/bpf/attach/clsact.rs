@@ -1,6 +1,6 @@
 //! Filters of a clsact qdisc, for kernels before 6.6. A filter stays until it or its device is deleted.
 
-use std::{fs, mem, path::Path};
+use std::{collections::BTreeMap, fs, mem, path::Path};
 
 use aya::programs::{
     SchedClassifier,
@@ -11,8 +11,8 @@ use overlay_files::{FileError, if_exists};
 
 use super::{attach_error, attach_type, name_of};
 use crate::{
-    bpf::{Error, error::program_errno},
-    control::{Filter, Hook, OperationErrorKind, TrafficControl},
+    bpf::{Error, error::program_errno, program_name},
+    control::{Filter, Hook, OperationErrorKind, Program, TrafficControl},
 };
 
 /// Runs before other filters, which usually have the kernel's default of 49152.
@@ -58,41 +58,50 @@ pub(in crate::bpf) fn attach(
 /// Deletes our filter; it is no error if there is none.
 pub(in crate::bpf) fn detach(
     traffic: &mut dyn TrafficControl,
-    name: &str,
     hook: Hook,
+    ids: &BTreeMap<Program, u32>,
 ) -> Result<(), Error> {
-    for filter in ours(traffic, hook, name)? {
+    for filter in ours(traffic, hook, ids)? {
         traffic.delete_filter(&filter)?;
     }
     Ok(())
 }
 
-/// Our filters with this name on a device; none if the device or its qdisc is gone.
+/// Our filters for a hook, also with an earlier version of its program; none if the device or its qdisc is gone. `ids` are the
+/// numbers of the present programs.
+///
+/// Without `CONFIG_BPF_EVENTS`, aya's probe for names fails, and no filter gets one. Such a filter may be that of any hook, unless
+/// it has the present program of another.
 pub(in crate::bpf) fn ours(
     traffic: &mut dyn TrafficControl,
     hook: Hook,
-    name: &str,
+    ids: &BTreeMap<Program, u32>,
 ) -> Result<Vec<Filter>, Error> {
-    let is_ours = |filter: &Filter| {
-        filter.priority == PRIORITY
-            && filter.handle == u32::from(HANDLE)
-            && filter.name.as_deref() == Some(name)
-    };
-    let filters = traffic.filters(hook.ifindex, hook.program.direction())?;
-    Ok(filters.into_iter().filter(is_ours).collect())
+    let mut filters = traffic.filters(hook.ifindex, hook.program.direction())?;
+    filters.retain(|filter| is_of(hook.program, filter, ids));
+    Ok(filters)
 }
 
-/// Whether the program with this number runs on the device.
+fn is_of(program: Program, filter: &Filter, ids: &BTreeMap<Program, u32>) -> bool {
+    let has_program = match filter.name.as_deref() {
+        None | Some("") => {
+            let mut others = ids.iter().filter(|(other, _)| **other != program);
+            others.all(|(_, id)| filter.program_id != Some(*id))
+        }
+        Some(name) => name == program_name(program),
+    };
+    filter.priority == PRIORITY && filter.handle == u32::from(HANDLE) && has_program
+}
+
+/// Whether the present program of the hook runs on the device.
 pub(in crate::bpf) fn is_attached(
     traffic: &mut dyn TrafficControl,
-    name: &str,
     hook: Hook,
-    program_id: u32,
+    ids: &BTreeMap<Program, u32>,
 ) -> Result<bool, Error> {
-    let filters = ours(traffic, hook, name)?;
-    Ok(filters
-        .iter()
-        .any(|filter| filter.program_id == Some(program_id)))
+    let id = ids.get(&hook.program).copied();
+    let filters = ours(traffic, hook, ids)?;
+    Ok(filters.iter().any(|filter| filter.program_id == id))
 }
 
 fn ensure_qdisc(
@@ -123,4 +132,29 @@ pub(in crate::bpf) fn qdisc_devices(added: &Path) -> Result<Vec<u32>, Error> {
         devices.extend(name.to_str().and_then(|name| name.parse::<u32>().ok()));
     }
     Ok(devices)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_without_a_name_is_known_by_its_place_and_its_program() {
+        let ids = [(Program::FromUnderlay, 7), (Program::FromLayer3, 8)].into();
+        let filter = |name: &str, id, priority| Filter {
+            ifindex: 2,
+            direction: Program::FromUnderlay.direction(),
+            priority,
+            handle: HANDLE.into(),
+            name: Some(name.to_owned()),
+            program_id: Some(id),
+        };
+        let is_ours = |filter| is_of(Program::FromUnderlay, &filter, &ids);
+
+        assert!(is_ours(filter("", 7, PRIORITY)));
+        assert!(is_ours(filter("", 3, PRIORITY)), "an earlier version");
+        assert!(!is_ours(filter("", 8, PRIORITY)));
+        assert!(!is_ours(filter("", 7, PRIORITY + 1)));
+        assert!(!is_ours(filter("another", 3, PRIORITY)));
+    }
 }
