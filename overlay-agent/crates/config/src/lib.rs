@@ -5,6 +5,7 @@
 mod datapath;
 mod dns;
 mod docker;
+mod dotted;
 mod duration;
 mod encryption;
 mod endpoint;

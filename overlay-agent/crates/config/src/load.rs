@@ -11,7 +11,7 @@ use overlay_model::{Desired, Node};
 use serde::de::IgnoredAny;
 
 use super::{
-    Cluster, DEFAULT_FILE, Settings, SettingsError, StaticCluster, datapath, dns, docker,
+    Cluster, DEFAULT_FILE, Settings, SettingsError, StaticCluster, datapath, dns, docker, dotted,
     encryption,
     endpoint::{self, EndpointFile},
     locate::{self, Step},
@@ -19,7 +19,7 @@ use super::{
     problem::{Location, Problem, ValueError, ValueErrors, names},
     services, swarm,
     text::{self, YamlMistake},
-    tolerant::{self, Readable},
+    tolerant::{self, Fault, Readable},
     typed,
 };
 
@@ -69,8 +69,18 @@ impl Settings {
         run_dir: impl Into<PathBuf>,
     ) -> Result<Self, SettingsError> {
         check_nesting(text, path)?;
-        let typed: Option<typed::File> =
-            serde_yaml::from_str(text).map_err(|source| syntax_error(source, text, path))?;
+        let typed: Option<typed::File> = match expand(text, path)? {
+            None => {
+                serde_yaml::from_str(text).map_err(|source| syntax_error(source, text, path))?
+            }
+            Some(expanded) => {
+                let readable = tolerant::read(text, Some(&expanded));
+                if let Some(fault) = readable.faults.into_iter().next() {
+                    return Err(entry_error(fault, text, path));
+                }
+                Some(readable.file)
+            }
+        };
         let directories = [
             make_absolute(data_dir.into())?,
             make_absolute(run_dir.into())?,
@@ -94,25 +104,13 @@ impl Settings {
         if let Err(error) = serde_yaml::from_str::<IgnoredAny>(&text) {
             return Err(vec![syntax_error(error, &text, path)]);
         }
+        let expanded = expand(&text, path).map_err(|error| vec![error])?;
         let Readable {
             file,
             faults,
             left_out,
-        } = tolerant::read(&text);
-        let faults = faults
-            .into_iter()
-            .map(|fault| match text::mistake(&text, fault.line) {
-                Some(YamlMistake { line, what }) => SettingsError::YamlMistake {
-                    path: path.to_owned(),
-                    line,
-                    what,
-                },
-                None => SettingsError::Entry {
-                    path: path.to_owned(),
-                    line: fault.line,
-                    text: fault.text,
-                },
-            });
+        } = tolerant::read(&text, expanded.as_deref());
+        let faults = faults.into_iter().map(|it| entry_error(it, &text, path));
         let mut errors: Vec<SettingsError> = faults.collect();
         let directories = [PathBuf::new(), PathBuf::new()];
         let source = Source { text: &text, path };
@@ -160,6 +158,27 @@ fn check_nesting(text: &str, path: &Path) -> Result<(), SettingsError> {
     match nesting::too_deep(text) {
         Some(YamlMistake { line, what }) => Err(SettingsError::YamlMistake { path, line, what }),
         None => Ok(()),
+    }
+}
+
+fn expand(text: &str, path: &Path) -> Result<Option<String>, SettingsError> {
+    let path = path.to_owned();
+    dotted::expand(text).map_err(|YamlMistake { line, what }| SettingsError::YamlMistake {
+        path,
+        line,
+        what,
+    })
+}
+
+fn entry_error(fault: Fault, text: &str, path: &Path) -> SettingsError {
+    let path = path.to_owned();
+    match text::mistake(text, fault.line) {
+        Some(YamlMistake { line, what }) => SettingsError::YamlMistake { path, line, what },
+        None => SettingsError::Entry {
+            path,
+            line: fault.line,
+            text: fault.text,
+        },
     }
 }
 

@@ -22,9 +22,22 @@ pub(super) type Path = Vec<Step>;
 
 /// The line of a value's key or item, counted from 1; `None` if the file does not have it.
 pub(super) fn line_of(text: &str, path: &[Step]) -> Option<usize> {
-    let target = FailAt { path };
-    let found = target.deserialize(serde_yaml::Deserializer::from_str(text));
-    Some(found.err()?.location()?.line())
+    let find = |path: &[Step]| {
+        let found = FailAt { path }.deserialize(serde_yaml::Deserializer::from_str(text));
+        Some(found.err()?.location()?.line())
+    };
+    let keys = path.iter().map_while(|step| match step {
+        Step::Key(key) => Some(key.as_str()),
+        Step::Item(_) => None,
+    });
+    let keys: Vec<&str> = keys.collect();
+    // The first keys may be written as one, with dots.
+    let dotted = (2..=keys.len()).rev().find_map(|count| {
+        let key = keys[..count].join(".");
+        text.contains(&key).then_some(())?;
+        find(&[&[Step::Key(key)], &path[count..]].concat())
+    });
+    dotted.or_else(|| find(path))
 }
 
 /// The path of a key as messages write it, like `cluster.nodes[a].blocks.blue`. Items are named by their `name`, or by

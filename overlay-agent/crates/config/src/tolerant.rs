@@ -36,8 +36,9 @@ pub(super) struct Readable {
     pub(super) left_out: BTreeSet<Path>,
 }
 
-/// Reads a file. If it is not YAML, there is only this error.
-pub(super) fn read(text: &str) -> Readable {
+/// Reads a file, or its [expanded](super::dotted) form if it has one. If it is not YAML, there is only this error.
+pub(super) fn read(typed: &str, expanded: Option<&str>) -> Readable {
+    let text = expanded.unwrap_or(typed);
     let mut readable = Readable::default();
     while readable.faults.len() < MOST && readable.faults.len() * text.len() < MAX_READ {
         let notes = Notes {
@@ -59,7 +60,11 @@ pub(super) fn read(text: &str) -> Readable {
         let failed = notes.failed.into_inner();
         let is_known = |failed: &Path| lacks_what_was_left_out(&error, failed, &readable.left_out);
         if !failed.as_ref().is_some_and(is_known) {
-            readable.faults.push(fault(&error, failed.as_ref(), text));
+            let mut fault = fault(&error, failed.as_ref(), text);
+            if expanded.is_some() {
+                fault.line = failed.as_ref().and_then(|path| line_of(typed, path));
+            }
+            readable.faults.push(fault);
         }
         let goes_on = failed.is_some_and(|failed| readable.left_out.insert(failed));
         if !goes_on {

@@ -54,9 +54,14 @@ pub enum TextError {
 /// The cause and the remedy, with the line; the caller adds the file.
 pub fn read_text(path: &Path, limit: u64) -> Result<String, TextError> {
     let file = File::open(path)?;
-    if file.metadata()?.is_dir() {
+    let metadata = file.metadata()?;
+    if metadata.is_dir() {
         return Err(TextError::Directory);
     }
+    if metadata.len() > limit {
+        return Err(TextError::TooLarge { limit });
+    }
+    // A pipe or a device has no length.
     let mut bytes = Vec::new();
     file.take(limit.saturating_add(1)).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > limit {

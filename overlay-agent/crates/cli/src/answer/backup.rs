@@ -105,7 +105,12 @@ fn read(file: &Path) -> anyhow::Result<BackupFile> {
             .context("could not read the backup from standard input")?
     } else {
         File::open(file)
-            .and_then(|file| read_at_most(file, LONGEST))
+            .and_then(|file| {
+                if file.metadata()?.len() > LONGEST {
+                    return Err(io::Error::other(TextError::TooLarge { limit: LONGEST }));
+                }
+                read_at_most(file, LONGEST)
+            })
             .with_context(|| format!("could not read backup {}", file.display()))?
     };
     Ok(BackupFile::new(original(bytes)))
