@@ -11,8 +11,8 @@
 #  listen: 0.0.0.0               # address to listen on for other nodes
 #  advertise: 192.0.2.1          # example: address advertised to other nodes
 #  data_path: 198.51.100.1       # example: separate address for container traffic
-#  gossip_port: 7946             # TCP and UDP
-#  control_port: 2377            # TCP, on managers
+#  gossip_port: 7946             # TCP and UDP; beside Docker, 7947
+#  control_port: 2377            # TCP, on managers; beside Docker, 2378
 
 #datapath:
 #  encap: auto                   # `native`: in eBPF; `device`: with the kernel's VXLAN device

@@ -19,10 +19,10 @@ fn eleven_hundred_containers_of_one_host_answer_another_host() {
         swarm
             .guest(0, "dense", &format!("box-{number}"))
             .expect("a container")
-            .0
     };
     let containers: Vec<_> = (0..CONTAINERS).map(attach).collect();
-    let addresses: Vec<_> = containers.iter().map(|it| it.v4()).collect();
+    let addresses: Vec<_> = containers.iter().filter_map(|(_, it)| it.v4).collect();
+    assert_eq!(addresses.len(), containers.len());
     let (far, _) = swarm.guest(1, "dense", "far").expect("a container");
     await_reply(&far, addresses[addresses.len() - 1].into(), AGREED).expect("a reply");
     // Both ends of each ping need a neighbour entry, and all namespaces share one table.

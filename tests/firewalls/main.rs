@@ -136,6 +136,11 @@ fn ufw_needs_no_rule_for_containers() {
 #[ignore = "`cargo xtask test firewalls` makes the hosts"]
 fn firewalld_needs_no_rule_for_containers() {
     let scene = Scene::new("systemctl start firewalld");
+    let service = include_str!("../../overlay-agent/package/overlay.xml");
+    scene.sh(&format!(
+        "cat >/usr/lib/firewalld/services/overlay.xml <<'END'\n{service}END
+        firewall-cmd --reload; firewall-cmd --add-service overlay; nft list ruleset | grep 'udp dport 4788 accept'"
+    ));
     // Releases before 2.2 do not lock their table.
     let restart = |owner| {
         format!(

@@ -124,7 +124,14 @@ impl RootfsBuilder {
         self.hosts_with("firewalls", "trixie", &packages, units)
     }
 
-    /// The same with servers in place of the firewalls.
+    /// The directory of hosts with the default Docker and ufw, which do not start by themselves.
+    pub(crate) fn hosts_with_ufw(self) -> Result<PathBuf> {
+        let packages = ["docker.io", "docker-cli", "iptables", "ufw"];
+        let units = "docker.service docker.socket ufw";
+        self.hosts_with("ufw", DEFAULT_RELEASE, &packages, units)
+    }
+
+    /// The directory of hosts with Docker and servers, none of which starts by itself.
     pub(crate) fn hosts_with_apps(self) -> Result<PathBuf> {
         let packages = [
             "docker.io",

@@ -81,6 +81,7 @@ fi
 %dir /etc/netns
 %dir /etc/overlay
 %config(noreplace) /etc/overlay/agent.yaml
+%config(noreplace) /etc/ufw/applications.d/overlay
 %ghost %attr(0644, root, root) /etc/udev/rules.d/80-overlay-esp.rules
 /usr/bin/overlay
 /usr/bin/overlay-agent

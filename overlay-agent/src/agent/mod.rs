@@ -27,7 +27,7 @@ pub(crate) use self::{
     attach::Membership,
     drain::drain,
     names::check_dns_names,
-    networks::{find_network, is_dockers_id},
+    networks::{find_network, is_dockers_id, read_options},
 };
 use crate::{
     member::{Access, Lifecycle, Plane},

@@ -7,8 +7,8 @@ use overlay_api::{
     types::{NetworkCreate, NetworkCreated, NetworkUpdate},
 };
 use overlay_cluster::state::{
-    Change, CreateNetwork, Family, Reply, adopt_encrypted, check_direct_routing,
-    check_node_options, encrypted, lower_keyword, only_docker_encrypts, without_effect,
+    Change, CreateNetwork, Family, Reply, check_direct_routing, check_new_network,
+    check_node_options, encrypts_nevertheless, normalise, only_docker_encrypts, without_effect,
 };
 use overlay_model::{
     ClusterNetwork, ClusterService, NetworkId, NodeId, SHORT_ID, policy::Direction, spelling,
@@ -23,23 +23,16 @@ impl Agent {
         &self,
         mut call: NetworkCreate,
     ) -> Result<NetworkCreated, ApiError> {
-        spelling::adopt_labels(&mut call.options, &mut call.labels);
-        adopt_encrypted(&mut call.options);
-        for (option, value) in &mut call.options {
-            lower_keyword(option, value);
-        }
         let access = self.access()?;
+        let surprise = encrypts_nevertheless(&call.options);
+        read_options(&mut call)?;
         let families = [(Family::Ipv4, call.ipv4), (Family::Ipv6, call.ipv6)];
         let families = families.into_iter().filter(|(_, is_wanted)| *is_wanted);
         let families = families.map(|(family, _)| family).collect();
-        check_node_options(&call.options)
-            .and_then(|()| {
-                check_direct_routing(&call.options, encrypted(&call.options)?, call.ingress)
-            })
-            .map_err(|refusal| ApiError::bad_request(refusal.to_string()))?;
         let warnings = [
             without_effect(&call.options),
             only_docker_encrypts(&call.options),
+            surprise,
         ];
         // Docker's swarm chooses subnets without a look at the hosts, and has already accepted this network.
         let host_routes = if call.labels.contains_key(ClusterService::OF_DOCKER) {
@@ -93,7 +86,7 @@ impl Agent {
         }
         for (option, value) in &mut options {
             if let Some(value) = value {
-                lower_keyword(option, value);
+                normalise(option, value);
             }
         }
         let set = options
@@ -146,6 +139,16 @@ impl Agent {
             .and_then(|access| find_network(&access, &reference));
         found.map_or(reference, |found| found.network.name)
     }
+}
+
+/// Gives the options of a new network their stored form, and refuses mistakes in them.
+pub(crate) fn read_options(call: &mut NetworkCreate) -> Result<(), ApiError> {
+    spelling::adopt_labels(&mut call.options, &mut call.labels);
+    for (option, value) in &mut call.options {
+        normalise(option, value);
+    }
+    check_new_network(&call.options, &call.subnets, call.ingress)
+        .map_err(|refusal| ApiError::bad_request(refusal.to_string()))
 }
 
 /// The network of this name, identifier, or unique beginning of that. Docker's identifier will do, too.

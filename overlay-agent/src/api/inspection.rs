@@ -7,7 +7,7 @@ use overlay_api::{
     server::Routes,
     types::{
         Audit, AuditReport, Check, Diagnose, Explain, Explanation, FlowLog, GetStats, GetStatus,
-        GetTraffic, ListFlows, Stats, Status, Traffic,
+        GetTraffic, ListFlows, SetupProgress, Stats, Status, SwarmSetup, Traffic,
     },
 };
 
@@ -19,6 +19,7 @@ pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {
         .on(stats)
         .on(traffic)
         .on(diagnose)
+        .on(setup)
         .on(explain)
         .on(flows)
         .on(audit)
@@ -42,6 +43,10 @@ async fn diagnose(agent: Arc<Agent>, call: Diagnose) -> Result<Vec<Check>, ApiEr
     } else {
         doctor::diagnose(&agent).await
     }
+}
+
+async fn setup(agent: Arc<Agent>, _: SwarmSetup) -> Result<SetupProgress, ApiError> {
+    doctor::joining::set_up(&agent).await
 }
 
 async fn explain(agent: Arc<Agent>, call: Explain) -> Result<Explanation, ApiError> {

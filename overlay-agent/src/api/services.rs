@@ -12,7 +12,7 @@ use overlay_api::{
 };
 use overlay_cluster::{
     server::{BALANCE, PORT_RANGES},
-    state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit, lower_keyword},
+    state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit, normalise},
 };
 use overlay_model::{
     ClusterService, EndpointMode, NetworkId, PortSpec, Role, ServiceId,
@@ -150,7 +150,7 @@ async fn get(agent: Arc<Agent>, call: GetService) -> Result<ServiceInfo, ApiErro
 async fn create(agent: Arc<Agent>, mut call: ServiceCreate) -> Result<ServiceCreated, ApiError> {
     let access = agent.manager()?;
     for (option, value) in &mut call.options {
-        lower_keyword(option, value);
+        normalise(option, value);
     }
     let networks = network_ids(&access, &call.networks)?;
     let with_vips = match call.mode {
@@ -193,7 +193,7 @@ async fn update(agent: Arc<Agent>, mut call: ServiceUpdate) -> Result<ServiceInf
     let access = agent.manager()?;
     let service = find_service(&access, &call.name)?;
     for (option, value) in &mut call.options {
-        lower_keyword(option, value);
+        normalise(option, value);
     }
     let present = access.view.borrow().services.get(&service).cloned();
     if let Some(present) = &present {

@@ -41,7 +41,7 @@ use super::{
     host, host_binding,
     networks::{
         Announcements,
-        adoption::{difference, is_of_one_host},
+        adoption::{self, difference, is_of_one_host},
     },
     refused::CANNOT_START,
     swarm::{self, Standing, membership::Invited},
@@ -62,6 +62,9 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long the agent may take for the policy of a starting container. After 30 s, Docker starts the container without it.
 const GUARD_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long a call that fails anyway waits for Docker's description of its network.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whose networks the driver serves.
 #[derive(Debug)]
@@ -188,13 +191,20 @@ impl DockerDriver {
                 }
             }
         };
-        let known = self.patience.for_network(id, known).await;
-        known.unwrap_or_else(|| {
-            Err(
-                ApiError::unavailable("this network has not been set up in the cluster yet")
-                    .with_help("try again, or run `overlay doctor` here and on a manager"),
-            )
-        })
+        if let Some(known) = self.patience.for_network(id, known).await {
+            return known;
+        }
+        Err(self.mistake_in(id).await.unwrap_or_else(|| {
+            ApiError::unavailable("this network has not been set up in the cluster yet")
+                .with_help("try again, or run `overlay doctor` here and on a manager")
+        }))
+    }
+
+    /// Only the manager that copies a network hears that it is refused, but the tasks of every node should name the cause.
+    async fn mistake_in(&self, id: &str) -> Option<ApiError> {
+        let (record, engine) = (self.records.networks.get(id)?, self.connection.engine()?);
+        let found = timeout(INSPECT_TIMEOUT, engine.network(id)).await;
+        adoption::mistake(adoption::request(&record, &found.ok()?.ok()??))
     }
 
     pub(super) fn save_network(&self, call: &CreateNetwork) -> Result<(), ApiError> {
@@ -234,7 +244,10 @@ impl DockerDriver {
         }
         // Docker's swarm creates a network on a node again whenever a task needs it there. That task need not wait.
         let mut networks = self.networks().into_iter();
-        if let Some(known) = networks.find(|known| known.docker_network() == Some(&call.id)) {
+        if let Some(known) = networks.find(|known| known.docker_network() == Some(&call.id))
+            // This node's dockerd may have added `encrypted` from its defaults.
+            && difference(&record, &known).is_none()
+        {
             record.network.get_or_insert(known.network.name);
         }
         self.announcements.expect_network();

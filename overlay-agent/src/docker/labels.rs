@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use overlay_config::parse_duration;
 use overlay_model::{
     Balance, ClusterService, PortSpec, PublishMode, SourceCheck, policy::Direction, publish,
-    spelling::likely_label,
+    spelling::likely_label, typed,
 };
 
 use crate::problems::Problem;
@@ -46,12 +46,17 @@ pub(super) fn misspelt(labels: &BTreeMap<String, String>) -> Vec<Problem> {
             "if it is meant for this driver, rename it to {}",
             likely_label(label)?
         );
-        Some(Problem::new(
-            format!("the label {label} has no effect"),
-            remedy,
-        ))
+        Some(Problem {
+            is_outage: carries_traffic(label),
+            ..Problem::new(format!("the label {label} has no effect"), remedy)
+        })
     };
     others.filter_map(problem).collect()
+}
+
+/// Whether clients get no answer as long as this label, or the one that it looks like, has no effect.
+fn carries_traffic(label: &str) -> bool {
+    matches!(likely_label(label), Some(PUBLISH | "overlay.vip"))
 }
 
 impl Labels {
@@ -63,9 +68,23 @@ impl Labels {
                 && let Err(problem) = read.set(option, value.trim(), mode)
             {
                 let detail = format!("invalid label {label}: {problem}");
-                let remedy = "correct the label; until then it has no effect";
-                read.problems.push(Problem::new(detail, remedy));
+                let remedy = if label == PUBLISH {
+                    "correct the label; until then all its ports are closed"
+                } else {
+                    "correct the label; until then it has no effect"
+                };
+                read.problems.push(Problem {
+                    is_outage: carries_traffic(label),
+                    ..Problem::new(detail, remedy)
+                });
             }
+        }
+        let published = labels.get(PUBLISH).filter(|_| read.ports.is_some());
+        for warning in published.into_iter().flat_map(|it| publish::host_bits(it)) {
+            read.problems.push(Problem::new(
+                format!("label {PUBLISH}: {warning}"),
+                "correct the prefix length, or write the subnet's first address",
+            ));
         }
         read
     }
@@ -80,7 +99,7 @@ impl Labels {
             return Err(format!("it is longer than {LONGEST} bytes"));
         }
         let expected = |what: &str| format!("expected {what}, not `{value}`");
-        let keyword = &*value.to_ascii_lowercase();
+        let keyword = &*typed::bare(value).to_ascii_lowercase();
         let value = match option {
             "publish" => return ports(value, mode).map(|ports| self.ports = Some(ports)),
             "drain" => {
@@ -91,8 +110,8 @@ impl Labels {
                 self.drain_s = Some(seconds);
                 return Ok(());
             }
-            ClusterService::DSR => ClusterService::parse_dsr(keyword)
-                .ok_or_else(|| expected("`true` or `false`"))?
+            ClusterService::DSR => typed::switch(keyword)
+                .map_err(|expected| format!("{expected}, not `{value}`"))?
                 .to_string(),
             ClusterService::BALANCE => match Balance::parse(keyword) {
                 Some(Balance::Local | Balance::Client) => keyword.to_owned(),
@@ -118,8 +137,8 @@ impl Labels {
     }
 }
 
-/// Values of `--publish`, separated by white space or commas. All of them or none: in `80:80 from=10.0.0.0/8`, the first part
-/// alone would open the port to everybody.
+/// Values of `--publish`, separated by white space or commas. All of them or none: the part that cannot be read may be a
+/// restriction of another.
 fn ports(text: &str, mode: PublishMode) -> Result<Vec<PortSpec>, String> {
     let ports = publish::several(&publish::split_list(text)?, mode)?;
     let mut addresses = ports.iter().filter_map(|port| port.address);
@@ -140,7 +159,10 @@ fn ports(text: &str, mode: PublishMode) -> Result<Vec<PortSpec>, String> {
 
 /// Addresses in the managers' form: separated by commas.
 fn addresses(text: &str) -> Option<String> {
-    let words = text.split([',', ' ']).filter(|word| !word.is_empty());
+    let words = text
+        .split([',', ' ', '\n'])
+        .map(typed::bare)
+        .filter(|word| !word.is_empty());
     let addresses = words.map(|word| Some(word.parse::<IpAddr>().ok()?.to_string()));
     let addresses: Vec<String> = addresses.collect::<Option<_>>()?;
     (!addresses.is_empty()).then(|| addresses.join(","))
@@ -163,7 +185,7 @@ mod tests {
                 "overlay.publish",
                 "192.0.2.1:80:80\n 53:53/udp,from=10.0.0.0/8",
             ),
-            ("overlay.dsr", ""),
+            ("overlay.dsr", "\"Yes\""),
             ("overlay.drain", "2m"),
             ("overlay.vip", "10.0.1.200, fd00::0:1"),
             ("overlay.balance", "Local"),
@@ -184,15 +206,14 @@ mod tests {
     fn an_unreadable_label_is_named_and_asks_for_nothing() {
         for (label, value) in [
             ("overlay.publish", "80:80,from=10.0.0/8"),
-            ("overlay.publish", "80:80 from=10.0.0.0/8"),
-            ("overlay.publish", "80:80, from=10.0.0.0/8"),
+            ("overlay.publish", "80:80 81:81 from=10.0.0.0/8"),
             ("overlay.publish", "80:80,"),
             ("overlay.publish", "80:80,from="),
             ("overlay.publish", "80"),
             ("overlay.publish", "0.0.0.0:80:80"),
             ("overlay.publish", &"80:80 ".repeat(3000)),
             ("overlay.publsh", "80:80"),
-            ("overlay.dsr", "yes"),
+            ("overlay.dsr", "ture"),
             ("overlay.drain", "1500ms"),
             ("overlay.vip", ""),
             ("overlay.balance", "random"),
@@ -201,6 +222,10 @@ mod tests {
 
             let problem = labels.problems.pop().expect(value);
             assert!(problem.detail.contains(label), "{problem:?}");
+            assert_eq!(
+                problem.is_outage,
+                label.contains(".pub") || label.contains("vip")
+            );
             assert_eq!(labels, Labels::default(), "{value}");
         }
     }

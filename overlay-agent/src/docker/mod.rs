@@ -49,7 +49,7 @@ use self::{
 pub(crate) use self::{
     refused::CANNOT_START,
     socket::{inherited as inherited_socket, try_listen},
-    swarm::{membership::INVITATIONS, yield_to_other_agent},
+    swarm::yield_to_other_agent,
 };
 use crate::{
     agent::{Agent, docker::Records},

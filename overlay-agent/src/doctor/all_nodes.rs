@@ -1,6 +1,6 @@
-//! `overlay doctor --all-nodes`: a manager collects the findings of every node.
+//! `overlay doctor --all-nodes`: a manager collects the findings of every node. A node that cannot be checked fails.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use overlay_api::{
@@ -13,7 +13,11 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{diagnose, docker_swarm::ready_nodes, fail, failure, finding, ok, warn};
+use super::{
+    diagnose, fail, failure,
+    joining::{self, NAME},
+    ok, some_of,
+};
 use crate::{
     agent::Agent,
     member::{
@@ -26,28 +30,35 @@ use crate::{
     },
 };
 
-const NAME: &str = "node";
-
 /// Less than the command waits.
 const TIMEOUT: Duration = Duration::from_secs(50);
 
 const NODES_AT_ONCE: usize = 32;
 
 pub(crate) async fn collect(agent: &Agent) -> Result<Vec<Check>, ApiError> {
+    let deadline = Instant::now() + TIMEOUT;
+    let dockers = joining::await_nodes(agent).await;
     if agent.settings.docker.is_for_swarm && agent.plane().is_err() && !agent.is_resuming() {
         let mut checks = diagnose(agent).await?;
-        checks.push(warn(
+        let names: Vec<String> = dockers.into_iter().map(|it| it.0.hostname).collect();
+        let unchecked = match names.len() {
+            // Only a manager can list them.
+            0 => "the other nodes".to_owned(),
+            1 => return Ok(checks),
+            _ => format!("the paths between {}", some_of(&names)),
+        };
+        checks.push(fail(
             NAME,
-            "the other nodes were not checked, because the cluster only forms with the first network of this driver",
-            "run `docker network create --driver overlay-ebpf:latest check` on a manager, then repeat this command there",
+            format!("not checked: {unchecked}, because there is no cluster yet"),
+            "run `overlay setup` on every node; on a manager, it forms the cluster and checks all nodes",
         ));
         return Ok(checks);
     }
-    let (access, deadline) = (agent.manager()?, Instant::now() + TIMEOUT);
+    let access = agent.manager()?;
     let present = members(&access)
         .into_iter()
         .filter(|(_, is_present)| *is_present);
-    let (access, ready) = (&access, &ready_nodes(agent, &access).await);
+    let access = &access;
     let observed = &OnceCell::new();
     let asking = stream::iter(present).map(|(node, _)| async move {
         let findings = if node.id == access.local.node {
@@ -60,12 +71,9 @@ pub(crate) async fn collect(agent: &Agent) -> Result<Vec<Check>, ApiError> {
                     "run `overlay doctor` there",
                 )]
             };
-            timeout_at(
-                deadline,
-                ask(access, &node, ready.contains(&node.id), observed),
-            )
-            .await
-            .unwrap_or_else(late)
+            timeout_at(deadline, ask(access, &node, observed))
+                .await
+                .unwrap_or_else(late)
         };
         let named = |check| Check {
             node: Some(node.hostname.clone()),
@@ -74,6 +82,16 @@ pub(crate) async fn collect(agent: &Agent) -> Result<Vec<Check>, ApiError> {
         findings.into_iter().map(named).collect::<Vec<_>>()
     });
     let mut all = asking.buffer_unordered(NODES_AT_ONCE).concat().await;
+    let checked: BTreeSet<_> = all.iter().filter_map(|it| it.node.clone()).collect();
+    for (node, stage) in dockers {
+        if stage.verdict != CheckVerdict::Ok && !checked.contains(&node.hostname) {
+            all.push(Check {
+                verdict: CheckVerdict::Fail,
+                detail: format!("not checked: it {}", stage.detail),
+                ..stage
+            });
+        }
+    }
     all.sort_by(|one, other| one.node.cmp(&other.node));
     Ok(all)
 }
@@ -89,6 +107,8 @@ pub(crate) async fn serve(agent: Arc<Agent>) {
 
 /// This node's checks that have not passed, or one line that says so.
 async fn findings(agent: &Agent) -> Vec<Check> {
+    // The listed problems may be from before the last node joined.
+    agent.compare_swarm().await;
     let mut checks = diagnose(agent)
         .await
         .unwrap_or_else(|error| vec![failure(NAME, error)]);
@@ -102,23 +122,13 @@ async fn findings(agent: &Agent) -> Vec<Check> {
 }
 
 /// `observed` is shared by all nodes that do not answer, because filling it takes a request to each manager.
-async fn ask(
-    access: &Access,
-    node: &Member,
-    is_ready_in_docker: bool,
-    observed: &OnceCell<Vec<NodeInfo>>,
-) -> Vec<Check> {
+async fn ask(access: &Access, node: &Member, observed: &OnceCell<Vec<NodeInfo>>) -> Vec<Check> {
     let port = node.gossip.port();
     let remedy = format!(
         "run `overlay doctor` there, and check that port {port} is open for UDP and TCP in both directions"
     );
     if state(access, node.id) != NodeState::Ready {
-        return vec![finding(
-            is_ready_in_docker,
-            NAME,
-            "not checked: it is down",
-            remedy,
-        )];
+        return vec![fail(NAME, "not checked: it is down", remedy)];
     }
     let question = Question::Findings(rand::random());
     if let Some(findings) = access.questions.ask_until_done(node.id, question).await {
@@ -127,16 +137,13 @@ async fn ask(
     let nodes = observed.get_or_init(|| observed_nodes(access)).await;
     let described = nodes.iter().find(|it| it.id == node.id);
     let version = described.and_then(|it| it.description.engine_version.as_deref());
-    // 0.1.0 names no version, and is never linked to Docker's nodes.
-    vec![
-        if version.map_or(is_ready_in_docker, |it| it == env!("CARGO_PKG_VERSION")) {
-            fail(NAME, "not checked: it does not answer this manager", remedy)
-        } else {
-            warn(
-                NAME,
-                format!("not checked: it runs an earlier release, or port {port}/udp is closed"),
-                "run `overlay doctor` there, or upgrade it",
-            )
-        },
-    ]
+    vec![if version == Some(env!("CARGO_PKG_VERSION")) {
+        fail(NAME, "not checked: it does not answer this manager", remedy)
+    } else {
+        fail(
+            NAME,
+            "not checked: it does not answer this manager, and may run an earlier release",
+            format!("{remedy}, or upgrade it"),
+        )
+    }]
 }

@@ -76,7 +76,7 @@ fn outlives_agent(mounted: &Path) -> bool {
 /// Whether every program is attached.
 pub(super) fn hooks(shared: &Shared, expected: Option<&Expected>) -> Check {
     const NAME: &str = PROGRAMS;
-    const REMEDY: &str = "run `overlay audit` to attach the programs";
+    const REMEDY: &str = "run `overlay repair` to attach the programs";
     let Some(expected) = expected else {
         return warn(
             NAME,

@@ -13,7 +13,9 @@ mod encryption;
 pub(crate) mod engine;
 mod gateway;
 mod host;
+mod inotify;
 mod interface_counters;
+pub(crate) mod joining;
 mod limits;
 mod names;
 mod offload;
@@ -50,7 +52,7 @@ use tokio::time::timeout;
 pub(crate) use self::bridge::{SOURCE_CHECK_ADVICE, spoofed_packets};
 use crate::{
     agent::{Agent, docker::Records},
-    host_network::port_users::Listeners,
+    host_network::{docker_bridges, port_users::Listeners},
     member::{Plane, how_to_join},
     owner::{self, Owner},
     problems::{Kind, Listed},
@@ -60,6 +62,7 @@ use crate::{
 
 /// Runs all checks. Users and scripts see them in this order.
 pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
+    joining::await_newcomers(agent).await;
     let mut checks = diagnose_locally(agent).await?;
     if let Ok(access) = agent.access() {
         let (report, tested) =
@@ -117,7 +120,9 @@ async fn local_checks(agent: &Agent) -> Result<Vec<Check>, ApiError> {
     let mut checks = checks?;
     let nearly_full = agent.blocking(move |shared| {
         let used = status::limits::all(shared, &docker);
-        Ok(limits::nearly_full(&used, docker.waiting))
+        let mut found = limits::nearly_full(&used, docker.waiting);
+        found.extend(limits::flooding(&used, docker_bridges::backlog()));
+        Ok(found)
     });
     checks.extend(nearly_full.await?);
     checks.extend(integrations(agent).await);
@@ -217,6 +222,7 @@ fn this_host(
     checks.extend(subnets::overlaps(shared));
     checks.extend(options::mistakes(shared));
     checks.push(host::neighbours(shared));
+    checks.extend(inotify::instances());
     checks.push(host::source_ports());
     checks.extend(outside::access(shared));
     checks.extend(gateway::checks(shared));
@@ -318,7 +324,7 @@ async fn missing_plugin(docker: &DockerSettings) -> Option<Check> {
     Some(warn(
         problems::DOCKER,
         "this host is in Docker Swarm, but its tasks cannot use this driver yet",
-        "run `overlay-agent enable-plugin`",
+        "run `overlay setup`",
     ))
 }
 

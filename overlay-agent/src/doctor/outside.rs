@@ -3,7 +3,7 @@
 use std::{fs, time::Duration};
 
 use overlay_api::{advice::restart_agent, types::Check};
-use overlay_model::{PortPath, count};
+use overlay_model::{HostGateway, PortPath, count};
 
 use super::{fail, ok, some_of, warn};
 use crate::{
@@ -32,7 +32,7 @@ pub(super) fn access(shared: &Shared) -> Vec<Check> {
         return vec![fail(
             NAME,
             error.clone(),
-            "fix the cause, then run `overlay audit` to set up outside access",
+            "fix the cause, then run `overlay repair` to set up outside access",
         )];
     }
     let mut checks = Vec::new();
@@ -54,10 +54,15 @@ pub(super) fn access(shared: &Shared) -> Vec<Check> {
     checks.extend(exhaustion(shared));
     if checks.is_empty() {
         let pools: Vec<String> = pools.iter().map(|pool| pool.to_string()).collect();
+        let whose = if shared.summary().host_gateway == Some(HostGateway::Docker) {
+            "for the routing mesh, and containers that cannot use Docker's gateway: "
+        } else {
+            ""
+        };
         checks.push(ok(
             NAME,
             format!(
-                "through {GATEWAY_NAME}, with transit addresses from {}",
+                "{whose}through {GATEWAY_NAME}, with transit addresses from {}",
                 pools.join(" and ")
             ),
         ));

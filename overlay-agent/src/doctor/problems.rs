@@ -62,8 +62,8 @@ pub(super) fn paths(
     let untested = (!silent.is_empty()).then(|| {
         warn(
             PATHS,
-            format!("not tested: the paths to and from {}", some_of(silent)),
-            "upgrade nodes that run a release before 0.4.0; otherwise check the gossip's UDP port, and the logs of both agents",
+            format!("{}: the paths to and from {}", Check::NOT_TESTED, some_of(silent)),
+            "check that a current agent runs there, and that the gossip's UDP port is open in both directions",
         )
     });
     let without_echo = (!without_echo.is_empty()).then(|| {

@@ -33,12 +33,12 @@ pub(super) fn tunnel(shared: &Shared) -> Check {
         Ok((_, Some(holder))) => fail(
             NAME,
             format!("{TUNNEL_NAME} is missing or down, and UDP port {port} is in use by {holder}"),
-            "free the port, then run `overlay audit` to restore the device",
+            "free the port, then run `overlay repair` to restore the device",
         ),
         Ok((_, None)) => fail(
             NAME,
             format!("{TUNNEL_NAME} is missing or down"),
-            "run `overlay audit` to restore the device",
+            "run `overlay repair` to restore the device",
         ),
         Err(error) => fail(NAME, chain(&error), check_log()),
     }

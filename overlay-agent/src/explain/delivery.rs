@@ -26,7 +26,7 @@ pub(super) fn explain(entry: &EndpointEntry, prefix: &str, steps: &mut Steps) ->
         Err(_gone) => steps.stop(
             "delivery",
             format!(
-                "interface {} no longer exists; run `overlay audit` to remove the endpoint",
+                "interface {} no longer exists; run `overlay repair` to remove the endpoint",
                 entry.ifindex
             ),
         ),

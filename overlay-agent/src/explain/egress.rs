@@ -57,7 +57,7 @@ pub(super) fn walk(
         return Ok(steps.stop(
             "peer",
             format!(
-                "the route points to peer {}, which is missing from the PEER map; run `overlay audit` to repair it",
+                "the route points to peer {}, which is missing from the PEER map; run `overlay repair` to repair it",
                 route.peer.0
             ),
         ));
@@ -130,7 +130,7 @@ fn may_send(
         return stop(
             "program",
             format!(
-                "from_container is not attached to {interface}; run `overlay audit` to attach it"
+                "from_container is not attached to {interface}; run `overlay repair` to attach it"
             ),
         );
     }
@@ -143,7 +143,7 @@ fn may_send(
         steps.stop(
             "interface",
             format!(
-                "{interface} is missing from the INTERFACE map (unknown-interface); run `overlay audit` to repair it"
+                "{interface} is missing from the INTERFACE map (unknown-interface); run `overlay repair` to repair it"
             ),
         );
         return Ok(None);
@@ -157,7 +157,7 @@ fn may_send(
     if entry.vni != query.network.vni || allowed != Some(source) {
         steps.stop(
             "source",
-            format!("{interface} is not allowed to send from {source} (spoofed-address); run `overlay audit` to repair \
+            format!("{interface} is not allowed to send from {source} (spoofed-address); run `overlay repair` to repair \
                  the eBPF maps"),
         );
         return Ok(None);
@@ -261,7 +261,7 @@ fn send(
             return steps.stop(
                 "underlay",
                 format!(
-                    "interface {} no longer exists; run `overlay audit` to find another route",
+                    "interface {} no longer exists; run `overlay repair` to find another route",
                     peer.ifindex
                 ),
             );
@@ -287,7 +287,7 @@ fn send(
             Ok(Some(_) | None) | Err(_) => {
                 return steps.stop(
                     "encapsulation",
-                    format!("{TUNNEL_NAME} is missing or down; run `overlay audit` to restore it"),
+                    format!("{TUNNEL_NAME} is missing or down; run `overlay repair` to restore it"),
                 );
             }
         }

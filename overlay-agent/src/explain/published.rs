@@ -318,7 +318,7 @@ fn has_program(
             return Ok(true);
         }
     }
-    let detail = format!("no program is attached to {device}; run `overlay audit` to attach it");
+    let detail = format!("no program is attached to {device}; run `overlay repair` to attach it");
     Ok(steps.stop("program", detail))
 }
 

@@ -16,9 +16,9 @@ pub(crate) const BY_HAND: &str = "this cluster does not follow Docker Swarm: Doc
 /// For a node outside any cluster. Under Docker Swarm, a cluster that is formed by hand keeps Docker's workers out.
 pub(crate) fn how_to_join(docker: &DockerSettings) -> &'static str {
     if docker.is_for_swarm {
-        "create a network with the driver overlay-ebpf:latest in Docker Swarm; this node then joins automatically"
+        "run `overlay setup` on a manager of Docker Swarm; this node then joins automatically"
     } else if docker.is_there() {
-        "with Docker Swarm, run `overlay-agent enable-plugin`; without it, run `overlay swarm init` or `overlay \
+        "with Docker Swarm, run `overlay setup`; without it, run `overlay swarm init` or `overlay \
          swarm join`"
     } else {
         "run `overlay swarm init` to create one, or `overlay swarm join` to join one"

@@ -98,7 +98,7 @@ impl Owner {
                     "network {} is not set up in the data plane yet",
                     network.name
                 ))
-                .with_help("retry after the next audit, or run `overlay audit`")
+                .with_help("retry after the next audit, or run `overlay repair`")
             })?;
         let pools = self.shared.transit_pools();
         let transit = pools.and_then(|pools| directory.free_transit(pools));

@@ -65,7 +65,7 @@ impl Owner {
                 "no eBPF program is attached to its interface on {}",
                 docker_gateway::NAME
             ))
-            .with_help("run `overlay audit` to attach it"));
+            .with_help("run `overlay repair` to attach it"));
         }
         saved
     }

@@ -34,16 +34,16 @@ use std::{
 use ipnet::IpNet;
 use overlay_api::ApiError;
 use overlay_datapath::{
-    bpf::KernelDatapath,
+    bpf::{KernelDatapath, forget_logged_flows},
     control::{
         BackendCleanup, Captures, Expected, OperationError, Reconciler, Table,
         planner::{Plan, RemoteListeners},
         policy::IdentityChanges,
     },
 };
-use overlay_model::{Attachment, Exact, OverlayAddress, Protocol, ServiceChange, Vni};
+use overlay_model::{Attachment, Desired, Exact, OverlayAddress, Protocol, ServiceChange, Vni};
 use tokio::sync::{mpsc, oneshot};
-use tracing::{debug, trace};
+use tracing::{debug, trace, warn};
 
 use self::{addresses::Cooldown, replies::UdpReplies};
 pub(crate) use self::{
@@ -265,6 +265,7 @@ impl Owner {
 
     fn apply(&mut self, plan: Plan) {
         let desired = Arc::new(plan.desired);
+        self.forget_flows(&desired);
         self.shared.set_desired(Arc::clone(&desired));
         let directory = self.shared.directory();
         let applied = self
@@ -278,6 +279,22 @@ impl Owner {
             }
         }
         self.update_summary();
+    }
+
+    /// Clears the flow log of the networks that `desired` no longer has.
+    fn forget_flows(&self, desired: &Desired) {
+        let before = self.shared.desired();
+        let present: BTreeSet<_> = desired.networks.iter().map(|it| it.id).collect();
+        let gone = before
+            .networks
+            .iter()
+            .filter(|it| !present.contains(&it.id));
+        let gone: Vec<_> = gone.map(|it| it.network.vni).collect();
+        if !gone.is_empty()
+            && let Err(error) = forget_logged_flows(&self.shared.pins, &gone)
+        {
+            warn!(%error, "could not clear the flow log of a removed network");
+        }
     }
 
     fn finish_balancing(&mut self, written: Result<usize, OperationError>) {

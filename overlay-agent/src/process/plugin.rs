@@ -12,8 +12,10 @@ use overlay_docker::{DRIVER, is_our_driver};
 use serde_json::{Value, json};
 
 use crate::{
-    agent::docker::records::{plugin_marker, write_plugin_marker},
-    docker::INVITATIONS,
+    agent::docker::{
+        joining::INVITATIONS,
+        records::{plugin_marker, write_plugin_marker},
+    },
     doctor::engine::check_engine,
 };
 
@@ -103,9 +105,6 @@ pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
         docker(&["plugin", "enable", &name])?;
     }
     report(&format!("Docker's swarm can use the network driver {name}"));
-    report(
-        "enable it on every node, create a network with it, and check the result with `overlay doctor`",
-    );
     Ok(())
 }
 

@@ -41,13 +41,13 @@ impl Document {
     }
 
     /// A script for a command that stands in the document.
-    fn says(&self, command: &str) -> String {
+    pub(super) fn says(&self, command: &str) -> String {
         assert!(self.0.contains(command), "not documented: {command}");
         format!("cd /root; {command}")
     }
 }
 
-fn package() -> String {
+pub(super) fn package() -> String {
     format!("overlay_{}_amd64.deb", env!("CARGO_PKG_VERSION"))
 }
 
@@ -84,8 +84,8 @@ fn await_port(scene: &Scene, place: usize) {
 fn the_stacks_run_in_dockers_swarm() {
     let (scene, readme) = installed();
     scene.0.form_docker_swarm().expect("a swarm");
-    for place in [A, B] {
-        scene.sh(place, &readme.says("overlay-agent enable-plugin"));
+    for place in [B, A] {
+        scene.sh(place, &readme.says("overlay setup"));
     }
 
     Document::example(&scene, "stack.yaml");

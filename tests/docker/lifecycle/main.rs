@@ -29,6 +29,8 @@ mod settings;
 mod silence;
 mod tasks;
 mod troubles;
+mod typing;
+mod ufw;
 mod update;
 mod worker;
 

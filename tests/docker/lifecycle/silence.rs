@@ -33,9 +33,9 @@ fn nothing_that_is_written_is_ignored_in_silence() {
     ));
     let call = "docker exec $(docker ps --quiet --filter name=web) curl --silent --max-time 2 api";
     scene.await_success(A, call);
-    await_warning(
-        &scene,
-        "service api: the label overlay-publish has no effect",
+    scene.await_success(
+        A,
+        "{ overlay doctor || true; } | grep '^✗.*service api: the label overlay-publish has no effect'",
     );
     scene.await_success(A, "overlay explain web.1 api.1:81 | grep 'add `web:81`'");
     changes_that_docker_would_undo_are_refused(&scene);
@@ -57,7 +57,7 @@ fn before_the_first_network(scene: &Scene) {
     for command in ["overlay top", "overlay doctor --all-nodes"] {
         let answer = said(scene, command);
         assert!(
-            answer.contains("create a network") && !answer.contains("part of a swarm"),
+            answer.contains("overlay setup") && !answer.contains("part of a swarm"),
             "{answer}"
         );
     }

@@ -110,12 +110,12 @@ const FAULTS: [Fault; 5] = [
     Fault {
         cause: |pair| detach_from_underlay(&pair.a),
         check: "programs",
-        remedy: "overlay audit",
+        remedy: "overlay repair",
     },
     Fault {
         cause: |pair| replace_vxlan_device(&pair.a),
         check: "vxlan device",
-        remedy: "overlay audit",
+        remedy: "overlay repair",
     },
     Fault {
         cause: |pair| pair.one.namespace().ip(&["link set eth0 down"]).map(drop),

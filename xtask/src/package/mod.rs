@@ -171,6 +171,11 @@ fn pack(
     packages::ensure(&["rpm"], tooling.install())?;
     let configuration = tree.source().join(SOURCES).join("agent.yaml");
     tree.copy(&configuration, CONFIGURATION, 0o644)?;
+    let profile = tree.source().join(SOURCES).join("ufw");
+    // Earlier releases lack it.
+    if profile.exists() {
+        tree.copy(&profile, "etc/ufw/applications.d/overlay", 0o644)?;
+    }
     // The Debian package adds its own files to the tree.
     let rpm = rpm::write(tree, compression, directory)?;
     let deb = deb::write(tree, compression, directory)?;

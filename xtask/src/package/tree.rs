@@ -34,8 +34,12 @@ const COPIED: [(&str, &str); 7] = [
 ];
 
 /// Like [`COPIED`]. The sources of earlier releases, which the upgrade tests package, may lack them.
-const COPIED_IF_PRESENT: [(&str, &str); 4] = [
+const COPIED_IF_PRESENT: [(&str, &str); 5] = [
     ("overlay-agent/package/overlay-standby.service", UNITS),
+    (
+        "overlay-agent/package/overlay.xml",
+        "usr/lib/firewalld/services",
+    ),
     (
         "overlay-agent/package/overlay.conf",
         "usr/lib/NetworkManager/conf.d",

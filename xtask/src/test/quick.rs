@@ -108,6 +108,7 @@ pub(super) const FEATURES: &[&str] = &[
     "are_left_to_dockerd",
     "name_a_full_ingress_network",
     "is_ignored_in_silence",
+    "typing::",
     "host_binding_holds",
     "leaves_the_port_of_a_removed_container",
     "a_purge_undoes_them",

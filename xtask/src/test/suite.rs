@@ -138,7 +138,7 @@ impl Suite {
             Self::Program => &["--test=program"],
             Self::Netns => &["--test=testbed", "--test=netns", "--test=cluster"],
             Self::Services => &["--test=cluster"],
-            Self::Firewalls => &["--test=firewalls"],
+            Self::Firewalls => &["--test=firewalls", "--test=lifecycle"],
             Self::Apps => &["--test=lifecycle"],
             Self::Upgrade => &["--test=upgrade", "--test=lifecycle", "--test=guests"],
             Self::Package => &["--test=package", "--test=lifecycle"],
@@ -174,7 +174,10 @@ impl Suite {
                 Selection::except("cluster", SERVICES),
             ],
             Self::Services => vec![Selection::only("cluster", SERVICES)],
-            Self::Firewalls => vec![Selection::all("firewalls")],
+            Self::Firewalls => vec![
+                Selection::all("firewalls"),
+                Selection::only("lifecycle", &["ufw::"]),
+            ],
             Self::Apps => vec![Selection::only("lifecycle", &["apps::"])],
             Self::Upgrade => vec![
                 Selection::except("upgrade", &[ENCRYPTED]),
@@ -206,6 +209,7 @@ impl Suite {
                         "earlier_plugin::",
                         MESH,
                         "release::",
+                        "ufw::",
                     ],
                 ),
                 Selection::only("package", &["contents::"]),
@@ -231,7 +235,9 @@ impl Suite {
             RootfsBuilder(install).hosts()?;
         }
         if let Self::Firewalls = self {
+            packages::ensure(&["binutils", "rpm"], install)?;
             RootfsBuilder(install).hosts_with_firewalls()?;
+            RootfsBuilder(install).hosts_with_ufw()?;
         }
         if let Self::Apps = self {
             RootfsBuilder(install).hosts_with_apps()?;
@@ -287,6 +293,8 @@ impl Suite {
                 needs.files.extend([
                     ("OVERLAY_NFT_TREES", env::join_paths(trees)?.into()),
                     ("OVERLAY_FIREWALLS_TREE", trixie),
+                    ("OVERLAY_UFW_TREE", debian.hosts_with_ufw()?),
+                    ("OVERLAY_PACKAGE", under_test(settings)?.deb),
                     ("OVERLAY_IMAGE", debian.image()?),
                 ]);
             }

@@ -29,7 +29,7 @@ list! {
     "Nodes":
         ListNodes, GetNode, NodeUpdate, NodeRemove, ListNodeEndpoints;
     "Swarm":
-        SwarmInit, SwarmJoin, SwarmUpdate, SwarmRelocate, SwarmLeave, BackupOptions, SwarmRestore;
+        SwarmSetup, SwarmInit, SwarmJoin, SwarmUpdate, SwarmRelocate, SwarmLeave, BackupOptions, SwarmRestore;
     "Tokens and keys":
         GetJoinToken, RotateJoinToken, GetRootCa, RotateRootCa, GetGossipKeys, RotateGossipKeys, GetUnlockKey,
         RotateUnlockKey, SwarmUnlock;

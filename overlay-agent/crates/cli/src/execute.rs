@@ -26,6 +26,9 @@ pub(super) fn execute(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let stdout = tcgetwinsize(io::stdout()).map_or(Stdout::Pipe, |size| Stdout::Terminal {
         columns: size.ws_col.into(),
     });
+    for warning in &arguments.warnings {
+        warn(&format!("warning: {warning}"));
+    }
     let answer = answer(&client, arguments.verb, arguments.format.as_deref(), stdout);
     let answer = runtime.block_on(answer.boxed_local())?;
     print(&answer.text)?;

@@ -44,6 +44,9 @@ fn ending(command: &Command) -> Roff {
         Some("overlay-doctor") => {
             "0 if no check has failed, even with warnings; 1 if a check has failed"
         }
+        Some("overlay-setup") => {
+            "0 if this node is set up and, on a manager, a stack can be deployed on all nodes; 1 if not"
+        }
         Some("overlay-explain") => {
             "0 if the packet would be delivered; 1 if it would not, or on an error"
         }

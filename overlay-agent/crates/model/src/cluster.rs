@@ -60,15 +60,6 @@ impl ClusterNetwork {
         crate::policy::OPTIONS.contains(&option) || option == Self::DIRECT_ROUTING
     }
 
-    /// Reads the value of an option that is on or off.
-    pub fn is_on(value: &str) -> Option<bool> {
-        match value {
-            "" | "true" | "1" => Some(true),
-            "false" | "0" => Some(false),
-            _ => None,
-        }
-    }
-
     /// Whether its multicast and broadcast reach other nodes.
     pub fn has_multicast(&self) -> bool {
         self.has_option(Self::MULTICAST)
@@ -85,14 +76,18 @@ impl ClusterNetwork {
 
     fn has_option(&self, name: &str) -> bool {
         let value = self.options.get(name);
-        value.and_then(|value| Self::is_on(value)) == Some(true)
+        value.and_then(|value| crate::typed::stored_switch(value)) == Some(true)
     }
 
     /// That of endpoints that ask for none.
     pub fn source_check(&self) -> SourceCheck {
         let value = self.options.get(SourceCheck::NAME);
-        let check = value.and_then(|value| value.parse().ok());
-        check.unwrap_or(SourceCheck::On)
+        // Early releases stored any value, and no other one turned the check off.
+        if value.is_some_and(|value| value.eq_ignore_ascii_case("off")) {
+            SourceCheck::Off
+        } else {
+            SourceCheck::On
+        }
     }
 
     /// A network of a configuration file. Any container may join it, and all its addresses are given away.

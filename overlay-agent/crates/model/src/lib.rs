@@ -39,6 +39,7 @@ pub mod subnet;
 pub mod switch;
 mod tables;
 mod transit;
+pub mod typed;
 mod underlay;
 
 pub use backend::{BackendEntry, BackendId, SLOTS, Slots, VipEntry};

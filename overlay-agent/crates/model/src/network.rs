@@ -68,11 +68,7 @@ impl FromStr for SourceCheck {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match &*text.to_ascii_lowercase() {
-            "on" => Ok(Self::On),
-            "off" => Ok(Self::Off),
-            _ => Err("expected `on` or `off`".to_owned()),
-        }
+        crate::typed::switch(text).map(|is_on| if is_on { Self::On } else { Self::Off })
     }
 }
 

@@ -15,7 +15,7 @@ use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
 
 use ipnet::IpNet;
 
-use super::{PortSpec, Protocol, PublishMode};
+use super::{PortSpec, Protocol, PublishMode, typed::tidy_list};
 
 /// Parses one value of `--publish`. `mode` is the default mode.
 pub fn parse(text: &str, mode: PublishMode) -> Result<Vec<PortSpec>, String> {
@@ -49,17 +49,18 @@ pub fn several(texts: &[String], mode: PublishMode) -> Result<Vec<PortSpec>, Str
 
 /// Splits a list such as `80:80, 443:443,from=10.0.0.0/8` into values of `--publish`. A comma also comes before each option.
 pub fn split_list(list: &str) -> Result<Vec<String>, String> {
+    let list = tidy_list(list);
     // The rest may have been a restriction, in a variable that is not set.
-    if list.trim_end().ends_with(',') {
+    if list.ends_with(',') {
         return Err("it ends with a comma".to_owned());
     }
     let mut values: Vec<String> = Vec::new();
-    for word in list.split_whitespace() {
+    for word in &words(&list) {
         let mut parts = word.split(',').filter(|part| !part.is_empty());
         let Some(first) = parts.next() else { continue };
         if is_from(first) && !word.contains("target=") {
             return Err(format!(
-                "`{word}` belongs to no port; remove the space before it"
+                "`{word}` may be meant for one port or for all; add it to each port without a space, as in 8080:80,from=10.0.0.0/8"
             ));
         }
         let mut value = first.to_owned();
@@ -79,6 +80,52 @@ pub fn split_list(list: &str) -> Result<Vec<String>, String> {
         values.push(value);
     }
     Ok(values)
+}
+
+/// Splits a list at those spaces after which another port begins.
+fn words(text: &str) -> Vec<String> {
+    let keys = |word: &str| -> Vec<String> {
+        let pairs = word.split(',').filter_map(|part| part.split_once('='));
+        pairs.map(|(key, _)| key.to_ascii_lowercase()).collect()
+    };
+    let (mut words, mut has_open_port) = (Vec::<String>::new(), false);
+    // The keys of the last word.
+    let mut known = BTreeSet::new();
+    for word in text.split_whitespace() {
+        let (first, own) = (word.split(',').next().unwrap_or(word), keys(word));
+        let is_new = |key: &String| key == "from" || !known.contains(key);
+        let is_long = |last: &str| last.split(',').next().is_some_and(|it| it.contains('='));
+        let continues = |last: &str| {
+            if is_from(first) && !word.contains("target=") {
+                // Otherwise it may also be meant for that port.
+                !has_open_port
+            } else if first.contains('=') {
+                is_long(last) && own.iter().all(is_new)
+            } else {
+                known.contains("from") && clients(first).is_ok()
+            }
+        };
+        match words.last_mut() {
+            Some(last) if continues(last) => last.extend([",", word]),
+            last => {
+                has_open_port |= last.is_some() && !known.contains("from");
+                known.clear();
+                words.push(word.to_owned());
+            }
+        }
+        known.extend(own);
+    }
+    words
+}
+
+/// Warns of the subnets in `from=` that have host bits. `192.168.1.10/2` is probably a slip, and admits a quarter of the internet.
+pub fn host_bits(list: &str) -> Vec<String> {
+    let list = tidy_list(list);
+    let subnets = list.split([' ', ',', '=']);
+    let subnets = subnets.filter_map(|word| word.parse::<IpNet>().ok());
+    let odd = subnets.filter(|subnet| *subnet != subnet.trunc());
+    odd.map(|it| format!("from={it} has host bits, and admits all of {}", it.trunc()))
+        .collect()
 }
 
 fn is_from(option: &str) -> bool {
@@ -369,12 +416,24 @@ mod tests {
                 "published=80,target=80, 81:81",
                 &["published=80,target=80", "81:81"],
             ),
+            (
+                "\"80:80, from = 10.0.0.0/8, 192.0.2.7 fd00::/8\", '81:81 from=::1'",
+                &["80:80,from=10.0.0.0/8,192.0.2.7,fd00::/8", "81:81,from=::1"],
+            ),
+            (
+                "published=80, target=80, protocol=udp,target=53,published=53",
+                &[
+                    "published=80,target=80",
+                    "protocol=udp,target=53,published=53",
+                ],
+            ),
         ] {
             assert_eq!(split_list(list).unwrap(), expected);
         }
         for (list, cause) in [
             ("80:80,81:81,from=10.0.0.0/8", "for one port or for all"),
-            ("80:80, from=10.0.0.0/8", "belongs to no port"),
+            ("80:80, 81:81, from=10.0.0.0/8", "for one port or for all"),
+            ("from=10.0.0.0/8 80:80", "for one port or for all"),
             ("80:80, ", "ends with a comma"),
         ] {
             assert!(split_list(list).unwrap_err().contains(cause), "{list}");
@@ -524,5 +583,13 @@ mod tests {
                 Err("port 80/tcp is published more than once".to_owned())
             );
         }
+    }
+
+    #[test]
+    fn host_bits_are_named() {
+        assert_eq!(
+            host_bits("53:53/udp,from=10.0.0.0/8, 192.168.1.10/2,192.0.2.7"),
+            ["from=192.168.1.10/2 has host bits, and admits all of 192.0.0.0/2"]
+        );
     }
 }

@@ -6,7 +6,7 @@ use std::{fmt, net::IpAddr, str::FromStr};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::Protocol;
+use super::{Protocol, typed::tidy_list};
 
 /// The most rules in one list.
 pub const MAX_RULES: usize = 1000;
@@ -58,7 +58,8 @@ pub fn parse(list: &str) -> Result<Vec<Rule>, String> {
     if list.len() > MAX_LENGTH {
         return Err(format!("the list is longer than {MAX_LENGTH} bytes"));
     }
-    let words = words(list)?;
+    let list = tidy_list(list);
+    let words = words(&list)?;
     match words[..] {
         [] => Err(format!("the list is empty; use `{NONE}` to allow nothing")),
         [word] if word.eq_ignore_ascii_case(NONE) => Ok(Vec::new()),

@@ -42,15 +42,6 @@ impl ClusterService {
     /// The option for direct server return: nodes with tasks answer clients themselves.
     pub const DSR: &str = "dsr";
 
-    /// Reads a value of the option [`Self::DSR`].
-    pub fn parse_dsr(value: &str) -> Option<bool> {
-        match value {
-            "" | "true" | "1" => Some(true),
-            "false" | "0" => Some(false),
-            _ => None,
-        }
-    }
-
     /// The option with fixed virtual addresses, separated by commas.
     pub const VIP: &str = "vip";
 

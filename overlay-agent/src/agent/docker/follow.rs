@@ -1,6 +1,6 @@
 //! Commands in a swarm that follows Docker's.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
 use overlay_api::ApiError;
 use overlay_cluster::state::Change;
@@ -18,8 +18,22 @@ impl Agent {
     /// Waits until Docker's store has the changes so far, so that the next backup of Docker's has them. If that fails,
     /// `doctor` says so.
     pub(crate) async fn copy_to_docker(&self) {
-        let follows = self.lifecycle().is_ok_and(|it| it.docker_node().is_some());
-        let Some(records) = self.docker.as_ref().filter(|_| follows) else {
+        if self.lifecycle().is_ok_and(|it| it.docker_node().is_some()) {
+            self.compare_swarm().await;
+        }
+    }
+
+    /// On a manager of Docker's swarm: forms the cluster without waiting for the first network. If that fails, `doctor` says so.
+    pub(crate) async fn form_cluster(&self) {
+        if let Some(records) = &self.docker {
+            records.wants_cluster.store(true, Ordering::Relaxed);
+            self.compare_swarm().await;
+        }
+    }
+
+    /// Waits for a new comparison of the cluster with Docker's swarm.
+    pub(crate) async fn compare_swarm(&self) {
+        let Some(records) = &self.docker else {
             return;
         };
         if self.settings.docker.is_for_swarm && records.engine_error().is_none() {
@@ -36,7 +50,7 @@ impl Agent {
             return Err(ApiError::conflict(
                 "the plugin for Docker's swarm is not enabled on this host",
             )
-            .with_help("run `overlay-agent enable-plugin` on every host"));
+            .with_help("run `overlay setup` on every host"));
         }
         let own = async {
             Engine::connect(&self.settings.docker.engine)

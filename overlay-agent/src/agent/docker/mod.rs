@@ -3,6 +3,7 @@
 pub(crate) mod attached;
 mod follow;
 mod grace_period;
+pub(crate) mod joining;
 pub(crate) mod records;
 
 pub(crate) use records::Records;

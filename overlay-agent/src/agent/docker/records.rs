@@ -7,6 +7,7 @@ use std::{
     fs,
     net::IpAddr,
     path::{Path, PathBuf},
+    sync::atomic::AtomicBool,
 };
 
 use ipnet::IpNet;
@@ -100,6 +101,8 @@ pub(crate) struct Records {
     pub(crate) bridges: RecordSet<BridgeRecord>,
     /// Asks for a comparison of the swarm with Docker's.
     pub(crate) compare_swarm: Notify,
+    /// Asks the next comparison to form the cluster. Not on disk.
+    pub(crate) wants_cluster: AtomicBool,
     /// When the last finished comparison began. Not on disk.
     pub(crate) swarm_compared: watch::Sender<Option<Instant>>,
     /// Docker networks that cannot be linked to a network of the cluster, each with the reason. Sent whenever a network has found its
@@ -135,6 +138,7 @@ impl Records {
             images: RecordSet::open(directory.join("images"))?,
             bridges: RecordSet::open(directory.join("bridges"))?,
             compare_swarm: Notify::new(),
+            wants_cluster: AtomicBool::default(),
             swarm_compared: watch::Sender::default(),
             conflicts: watch::Sender::default(),
             engine_error: watch::Sender::default(),

@@ -52,7 +52,7 @@ pub(super) async fn apply(
         && let Err(error) = set_source_check(driver, &value, endpoints).await
     {
         let failed = format!("could not apply the label {SOURCE_CHECK_LABEL}");
-        problems.push(Problem::failed(&failed, error));
+        problems.push(Problem::failed(&failed, error).outage());
     }
     if let Some(service) = container.labels.get(SERVICE) {
         let asked = Labels::read(&labels, PublishMode::Ingress);

@@ -3,12 +3,16 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use overlay_api::types::NetworkCreate;
-use overlay_cluster::state::encrypted;
+use overlay_api::{ApiError, types::NetworkCreate};
+use overlay_cluster::state::{encrypted, encrypts_nevertheless, is_supported};
 use overlay_docker::engine::EngineNetwork;
 use overlay_model::{ClusterNetwork, policy::Direction, spelling, subnet::overlap};
 
-use crate::{agent::docker::records::NetworkRecord, docker::ORIGIN};
+use crate::{
+    agent::{docker::records::NetworkRecord, read_options},
+    docker::ORIGIN,
+    problems::Problem,
+};
 
 /// How a network of Docker differs from the one of the cluster that it is to stand for; `None`: not at all.
 pub(in crate::docker) fn difference(
@@ -74,6 +78,50 @@ pub(in crate::docker) fn conflict(
         "the cluster already has a different network named {name}: {difference}; remove Docker's with `docker \
          network rm {name}`, or the cluster's with `overlay network rm {name}`"
     ))
+}
+
+/// The mistake in the options of one of Docker's networks that keeps it out of the cluster.
+pub(in crate::docker) fn mistake(mut request: NetworkCreate) -> Option<ApiError> {
+    let error = read_options(&mut request).err()?.error;
+    let name = request.name;
+    Some(
+        ApiError::bad_request(format!("network {name} cannot be used: {error}")).with_help(
+            "Docker cannot change a network, so correct the option and give the network a new `name` in the stack file, or remove \
+             the network and create it again",
+        ),
+    )
+}
+
+/// The options that this node's Docker has for a network of its swarm, and that do not do what they say.
+///
+/// dockerd adds its `default-network-opts` on each node, so the swarm's record, from which the cluster has the network, lacks them.
+/// Only a manager lists that record; a worker cannot tell such an option from one that `network update` has removed.
+pub(in crate::docker) fn surprises(
+    record: &NetworkRecord,
+    listed: &EngineNetwork,
+    known: &ClusterNetwork,
+) -> Vec<Problem> {
+    let name = &known.network.name;
+    let may_be_removed =
+        |key: &str| ClusterNetwork::is_changeable(key) && listed.options.contains_key(key);
+    let is_ignored =
+        |key: &str| is_supported(key) && !known.options.contains_key(key) && !may_be_removed(key);
+    let ignored = record.options.iter().filter(|(key, _)| is_ignored(key));
+    let ignored = ignored.map(|(key, value)| {
+        Problem::new(
+            format!(
+                "network {name}: {key}={value} from dockerd's default-network-opts has no effect"
+            ),
+            "set the option on the network itself, with `driver_opts` or `--opt`",
+        )
+    });
+    let encrypting = encrypts_nevertheless(&record.options).map(|warning| {
+        Problem::new(
+            format!("network {name}: {warning}"),
+            "to turn encryption off, create the network again without the option",
+        )
+    });
+    ignored.chain(encrypting).collect()
 }
 
 /// What Docker reports of a network that the agent has no record of, such as one of Docker's swarm.
@@ -343,5 +391,22 @@ mod tests {
 
             assert_eq!(request.ranges, [expected.parse().unwrap()], "{range}");
         }
+    }
+
+    #[test]
+    fn a_default_of_dockerd_is_named_but_not_an_option_that_was_removed() {
+        let options = ["com.docker.network.driver.mtu", "direct-routing", "other"];
+        let local = NetworkRecord {
+            options: options.map(|it| (it.to_owned(), "1".to_owned())).into(),
+            ..record()
+        };
+        let with_options = EngineNetwork {
+            options: local.options.clone(),
+            ..red()
+        };
+
+        assert_eq!(surprises(&local, &red(), &known()).len(), 2);
+        assert_eq!(surprises(&local, &with_options, &known()).len(), 1);
+        assert_eq!(surprises(&record(), &red(), &known()), []);
     }
 }

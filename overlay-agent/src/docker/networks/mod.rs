@@ -180,6 +180,11 @@ impl<'a> Networks<'a> {
             options: request.options.clone(),
             ..record.clone()
         };
+        if self.driver.network(&name).is_err()
+            && let Some(mistake) = adoption::mistake(request.clone())
+        {
+            return self.set_conflict(id, &name, Some(mistake));
+        }
         let is_origin = match self.create_missing(request).await {
             Ok(is_origin) => is_origin,
             // It is no conflict, and its containers may wait.
@@ -188,7 +193,7 @@ impl<'a> Networks<'a> {
                     Problem::failed(&format!("could not create network {name}"), error).outage(),
                 );
             }
-            Err(error) => return self.set_conflict(id, &name, Some(driver_error(error).0)),
+            Err(error) => return self.set_conflict(id, &name, Some(error)),
         };
         let known = self.driver.network(&name).ok().filter(|_| !is_origin);
         let mut reason = known.and_then(|known| conflict(&wanted, &known));
@@ -207,7 +212,7 @@ impl<'a> Networks<'a> {
             }
         }
         let is_linked = reason.is_none();
-        self.set_conflict(id, &name, reason);
+        self.set_conflict(id, &name, reason.map(ApiError::conflict));
         self.driver
             .records
             .conflicts
@@ -258,16 +263,18 @@ impl<'a> Networks<'a> {
                 );
             }
         }
-        self.set_conflict(id, name, conflict);
+        self.set_conflict(id, name, conflict.map(ApiError::conflict));
     }
 
     /// Tells the driver why a network of Docker cannot be used, or that it can.
-    fn set_conflict(&self, id: &str, name: &str, reason: Option<String>) {
-        let remedy =
-            format!("correct that; until then, containers cannot join Docker's network {name}");
-        let problem = reason
-            .as_ref()
-            .map(|reason| Problem::new(reason, remedy).outage());
+    fn set_conflict(&self, id: &str, name: &str, refusal: Option<ApiError>) {
+        let problem = refusal.as_ref().map(|ApiError { error, help, .. }| {
+            let remedy = help.clone().unwrap_or_else(|| {
+                format!("correct that; until then, containers cannot join Docker's network {name}")
+            });
+            Problem::new(error, remedy).outage()
+        });
+        let reason = refusal.map(|it| driver_error(it).0);
         self.driver
             .agent
             .problems

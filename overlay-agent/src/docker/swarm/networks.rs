@@ -148,8 +148,10 @@ impl<'a> SwarmNetworks<'a> {
         let record = driver.records.networks.get(&found.id);
         if let Some(record) = &record
             && let Some(name) = &record.network
-            && driver.network(name).is_ok()
+            && let Ok(known) = driver.network(name)
         {
+            let surprises = adoption::surprises(record, found, &known);
+            self.common.problems.extend(surprises);
             self.common.check_again(found, record, name);
             return Ok(());
         }
@@ -307,7 +309,7 @@ fn subnet_taken(ours: &EngineNetwork, rival: &EngineNetwork) -> Problem {
             "Docker has given the subnet of network {ours} to network {rival} as well, and may start no task on either"
         ),
         format!(
-            "run `overlay-agent enable-plugin` on every manager, then remove {rival} and create it again"
+            "run `overlay setup` on every manager, then remove {rival} and create it again"
         ),
     ).outage()
 }

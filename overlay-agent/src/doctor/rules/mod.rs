@@ -458,7 +458,7 @@ impl Underlay {
         let requirement = |impact, protocol, port: Option<u16>| Requirement {
             impact,
             remedy: match port {
-                Some(port) => format!("open port {port}/{protocol} to the other nodes"),
+                Some(port) => format!("{} {port}/{protocol} to the other nodes", Check::OPEN_PORT),
                 None => format!("allow IP protocol {protocol} from the other nodes"),
             },
             traffic: match port {

@@ -1,4 +1,4 @@
-//! `overlay audit`.
+//! `overlay repair`.
 
 use hyper::Method;
 use serde::{Deserialize, Serialize};

@@ -34,6 +34,20 @@ pub struct Check {
 impl Check {
     /// The check that lists the services on both drivers. It passes, but only appears during a move, when users look for it.
     pub const HALF_MOVED: &str = "half moved";
+
+    /// How the detail begins if a node took no part in the test of the paths.
+    pub const NOT_TESTED: &str = "not tested";
+
+    /// How the remedy begins if the host's firewall closes one of the cluster's ports.
+    pub const OPEN_PORT: &str = "open port";
+
+    /// Whether a new installation is not ready. On a running one, an untested path and a port that most packets bypass only warn.
+    pub fn stops_setup(&self) -> bool {
+        let remedy = self.remedy.as_deref().unwrap_or_default();
+        self.verdict == CheckVerdict::Fail
+            || self.detail.starts_with(Self::NOT_TESTED)
+            || remedy.starts_with(Self::OPEN_PORT)
+    }
 }
 
 /// Checks everything that could keep this node from working.
@@ -49,4 +63,29 @@ impl Call for Diagnose {
     const METHOD: Method = Method::GET;
     const PATH: &str = "/doctor";
     type Reply = Vec<Check>;
+}
+
+/// Forms the cluster on a manager of Docker Swarm, once Docker knows the plugin on all its managers, and reports how far the nodes have
+/// come. It can be repeated.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SwarmSetup {}
+
+impl Call for SwarmSetup {
+    const METHOD: Method = Method::POST;
+    const PATH: &str = "/swarm/setup";
+    type Reply = SetupProgress;
+}
+
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SetupProgress {
+    /// Whether this host is a manager of Docker Swarm. Only a manager knows the other nodes.
+    pub is_manager: bool,
+    /// Whether this host is part of the cluster.
+    pub is_member: bool,
+    /// Each node of Docker Swarm: `ok` if it has joined, `warn` while it is joining, and `fail` if it needs help.
+    pub nodes: Vec<Check>,
+    /// Whether Docker still has the temporary network through which workers are invited.
+    pub is_inviting: bool,
 }

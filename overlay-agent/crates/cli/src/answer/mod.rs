@@ -8,6 +8,7 @@ mod monitor;
 mod network;
 mod node;
 mod service;
+mod setup;
 mod swarm;
 
 use std::process::ExitCode;
@@ -99,6 +100,7 @@ pub(super) async fn answer(
     let inspecting = format.clone().unwrap_or(Format::Json);
     let format = format.unwrap_or(Format::Table);
     Ok(match verb {
+        Verb::Setup { timeout } => setup::setup(client, timeout, stdout.columns()).await?,
         Verb::Run(typed) => Answer {
             code: run(client, typed.try_into()?).await?,
             ..Answer::default()
@@ -124,10 +126,10 @@ pub(super) async fn answer(
             output::document(&status, &format, text)?.into()
         }
         Verb::Doctor { all_nodes, all } => {
-            let text = if is_short(all) {
-                output::findings
-            } else {
-                output::checks
+            let text = match stdout {
+                Stdout::Pipe => output::checks,
+                Stdout::Terminal { .. } if all => output::titled_checks,
+                Stdout::Terminal { .. } => output::findings,
             };
             doctor(client, all_nodes, &format, |it| text(it, stdout.columns())).await?
         }
@@ -161,7 +163,7 @@ pub(super) async fn answer(
         Verb::Flows { network, suggest } => {
             flows::flows(client, network, suggest, &format, stdout).await?
         }
-        Verb::Audit => {
+        Verb::Repair => {
             let report = client.send(Audit {}).await?;
             output::document(&report, &format, output::audit)?.into()
         }

@@ -56,6 +56,12 @@ const WORDS: &[(&str, &str, &str)] = &[
         "port",
         "use `overlay endpoint inspect -f '{{json .Ports}}' NAME`",
     ),
+    ("", "enable-plugin install up init", "use `overlay setup`"),
+    (
+        "",
+        "disable-plugin uninstall",
+        "this is a command of the program `overlay-agent`",
+    ),
     ("", "info system", "use `overlay status`"),
     ("", "version", "use `overlay --version`"),
     (

@@ -1,5 +1,10 @@
 //! The examples at the end of `--help`, which the manual pages have, too.
 
+pub(super) const SETUP: &str = "\
+Examples:
+  overlay setup                 # on every node, in any order; it can be repeated
+  overlay setup --timeout 10m   # on a manager: wait longer for the other nodes";
+
 pub(super) const DOCTOR: &str = "\
 Examples:
   overlay doctor                # check this node

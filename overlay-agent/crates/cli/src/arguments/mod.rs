@@ -2,6 +2,7 @@
 
 mod docker;
 mod examples;
+mod groups;
 pub(super) mod network;
 pub(super) mod node;
 mod rules;
@@ -14,17 +15,19 @@ use std::{
     net::IpAddr,
     path::{Path, PathBuf},
     str::FromStr,
+    time::Duration,
 };
 
 use clap::{
-    Arg, ArgGroup, Args, CommandFactory as _, Parser, Subcommand, ValueEnum, error::ErrorKind,
+    Arg, ArgGroup, ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
+    ValueEnum, error::ErrorKind,
 };
 use network::NetworkCommand;
 use node::NodeCommand;
 use overlay_api::types::{AttachRequest, EndpointOptions, Event};
-use overlay_config::check_name;
+use overlay_config::{check_name, parse_duration};
 use overlay_dns::is_dns_name;
-use overlay_model::{MacAddress, SourceCheck};
+use overlay_model::{MacAddress, SourceCheck, publish};
 use rules::{RuleArguments, RuleUpdateArguments};
 use service::ServiceCommand;
 use swarm::SwarmCommand;
@@ -55,14 +58,38 @@ pub(super) struct Arguments {
     pub(super) format: Option<String>,
     #[command(subcommand)]
     pub(super) verb: Verb,
+    /// About values that are valid, but probably not meant.
+    #[arg(skip)]
+    pub(super) warnings: Vec<String>,
 }
 
 impl Arguments {
     /// Parses a command line, program name first.
     pub(super) fn read(typed: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let typed: Vec<OsString> = typed.into_iter().collect();
-        Self::try_parse_from(&typed).map_err(|error| docker::explained(error, &typed))
+        let matches = groups::grouped(Self::command()).try_get_matches_from(&typed);
+        let matches = matches.map_err(|error| docker::explained(error, &typed))?;
+        Ok(Self {
+            warnings: host_bits(&matches),
+            ..Self::from_arg_matches(&matches)?
+        })
     }
+}
+
+fn host_bits(matches: &ArgMatches) -> Vec<String> {
+    if let Some((_, below)) = matches.subcommand() {
+        return host_bits(below);
+    }
+    let options = ["publish", "publish_add"].into_iter();
+    let values = options.filter_map(|it| matches.try_get_many::<String>(it).ok()?);
+    values
+        .flatten()
+        .flat_map(|it| publish::host_bits(it))
+        .collect()
+}
+
+fn time_limit(text: &str) -> Result<Duration, String> {
+    parse_duration(text).ok_or_else(|| "expected a duration, such as 90s or 5m".to_owned())
 }
 
 /// `--format` for the commands where Docker also accepts `-f`; it overrides the global option.
@@ -73,6 +100,13 @@ fn inspect_format() -> Arg {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
+    /// Set up this node of Docker Swarm; on a manager, also form the cluster and check all nodes
+    #[command(after_help = examples::SETUP)]
+    Setup {
+        /// How long a manager waits for the other nodes
+        #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = time_limit)]
+        timeout: Duration,
+    },
     /// Diagnose problems with this node and its cluster, and suggest fixes
     #[command(after_help = examples::DOCTOR)]
     Doctor {
@@ -154,8 +188,9 @@ pub(super) enum Verb {
     #[command(subcommand)]
     Endpoint(EndpointCommand),
     /// Repair eBPF maps, programs and devices modified by other software
-    Audit,
-    /// Manage the cluster (not needed with Docker Swarm)
+    #[command(alias = "audit")]
+    Repair,
+    /// Form and manage a cluster
     #[command(subcommand)]
     Swarm(SwarmCommand),
     /// Run a command in a new network namespace attached to one or more networks

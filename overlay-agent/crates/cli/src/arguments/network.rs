@@ -116,7 +116,7 @@ pub(crate) struct CreateArguments {
         num_args = 0..=1,
         require_equals = true,
         default_value_t = true,
-        default_missing_value = "true",
+        default_missing_value = "true", value_parser = overlay_model::typed::switch,
         action = ArgAction::Set
     )]
     pub(crate) ipv4: bool,
@@ -127,7 +127,7 @@ pub(crate) struct CreateArguments {
         num_args = 0..=1,
         require_equals = true,
         default_value_t = false,
-        default_missing_value = "true",
+        default_missing_value = "true", value_parser = overlay_model::typed::switch,
         action = ArgAction::Set
     )]
     pub(crate) ipv6: bool,

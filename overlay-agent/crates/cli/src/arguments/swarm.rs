@@ -136,7 +136,7 @@ pub(crate) struct InitArguments {
     #[arg(long, value_name = "LENGTH", value_parser = number::<u8>(1, 126))]
     pub(crate) default_addr_pool_mask_length: Option<u8>,
     /// Enable manager autolocking (encrypts manager state and requires an unlock key after a restart)
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", conflicts_with_all = ["force_new_cluster", "restore"])]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = overlay_model::typed::switch, conflicts_with_all = ["force_new_cluster", "restore"])]
     pub(crate) autolock: Option<bool>,
     /// Force create a new cluster from the current state, with this node as its only manager (after losing quorum)
     #[arg(long)]
@@ -213,7 +213,7 @@ pub(crate) struct SwarmUpdateArguments {
     #[arg(long, value_name = "COUNT", value_parser = number(0, u32::MAX))]
     worker_networks: Option<u32>,
     /// Enable or disable manager autolocking (encrypts manager state and requires an unlock key after a restart)
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = overlay_model::typed::switch)]
     autolock: Option<bool>,
     /// Let nodes, roles and availability follow Docker Swarm from now on (run on a manager of both)
     #[arg(long)]

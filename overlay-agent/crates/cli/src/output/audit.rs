@@ -1,4 +1,4 @@
-//! Output of `overlay audit`.
+//! Output of `overlay repair`.
 
 use overlay_api::types::AuditReport;
 

@@ -11,16 +11,37 @@ pub(crate) fn checks(checks: &[Check], columns: usize) -> String {
     format!("{}\n{}", lines(checks.iter(), columns), summary(checks))
 }
 
+/// The same for a terminal.
+pub(crate) fn titled_checks(all: &[Check], columns: usize) -> String {
+    checks(&titled(all.iter()), columns)
+}
+
+/// Scripts and metrics rely on the names of checks, so only people get the usual terms for these.
+fn titled<'c>(checks: impl Iterator<Item = &'c Check>) -> Vec<Check> {
+    let titled = |check: &Check| {
+        let name = match check.name.as_str() {
+            "way out" => "egress",
+            "way in" => "inbound",
+            "ways" => "routes",
+            "pins" => "pinned maps",
+            Check::HALF_MOVED => "migration",
+            name => name,
+        };
+        let name = name.to_owned();
+        Check {
+            name,
+            ..check.clone()
+        }
+    };
+    checks.map(titled).collect()
+}
+
 /// Only failures, warnings and the state of a move, and the summary of all checks.
 pub(crate) fn findings(checks: &[Check], columns: usize) -> String {
     let with = |verdict| checks.iter().filter(move |check| check.verdict == verdict);
     let moved = with(CheckVerdict::Ok).filter(|check| check.name == Check::HALF_MOVED);
-    let found = lines(
-        with(CheckVerdict::Fail)
-            .chain(with(CheckVerdict::Warn))
-            .chain(moved),
-        columns,
-    );
+    let found = with(CheckVerdict::Fail).chain(with(CheckVerdict::Warn));
+    let found = lines(titled(found.chain(moved)).iter(), columns);
     let gap = if found.is_empty() { "" } else { "\n" };
     format!("{found}{gap}{}", summary(checks))
 }

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 pub(super) use audit::audit;
 pub(super) use backup::{swarm_backed_up, swarm_restored};
-pub(super) use check::{checks, findings};
+pub(super) use check::{checks, findings, titled_checks};
 pub(super) use event::event;
 pub(super) use explanation::explanation;
 pub(super) use flow::{stack_files, suggestions};

@@ -66,7 +66,7 @@ async fn doctor_marks_verdicts() {
     assert!(
         on_terminal(&moving, "doctor")
             .await
-            .starts_with("✓ half moved  shop_web\n\n2 passed")
+            .starts_with("✓ migration  shop_web\n\n2 passed")
     );
     let perfect = replying::<Diagnose>(json!([kernel]));
     assert_eq!(

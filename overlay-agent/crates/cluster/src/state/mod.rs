@@ -53,8 +53,9 @@ pub use self::{
     maintenance::{Maintenance, Schedule},
     members::NodeRecord,
     options::{
-        adopt_encrypted, check_direct_routing, check_node_options, encrypted, lower_keyword,
-        misspelt_options, only_docker_encrypts, without_effect,
+        check_direct_routing, check_new_network, check_node_options, encrypted,
+        encrypts_nevertheless, is_supported, misspelt_options, normalise, only_docker_encrypts,
+        without_effect,
     },
     pool::smallest_free,
     refusal::{ChangeRefusal, RefusalKind},

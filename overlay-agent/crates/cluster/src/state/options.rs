@@ -9,6 +9,7 @@ use overlay_model::{
     rule,
     spelling::likely_option,
     subnet::least_mtu,
+    typed,
 };
 
 use super::ChangeRefusal;
@@ -52,26 +53,48 @@ pub fn misspelt_options(
     })
 }
 
-/// Docker encrypts whatever the value is. This gives such a value the form that managers of every release accept.
-pub fn adopt_encrypted(options: &mut BTreeMap<String, String>) {
-    if let Some(value) = options.get_mut(ENCRYPTED).filter(|it| is_on(it).is_err()) {
-        "true".clone_into(value);
-    }
+/// Gives an option's value the form that nodes of every release read. A value that cannot be read stays, and is refused later.
+pub fn normalise(option: &str, value: &mut String) {
+    let is_stored = typed::stored_switch(value).is_some();
+    *value = match (option, typed::switch(value)) {
+        // Docker encrypts whatever the value is, even `no`.
+        (ENCRYPTED, _) if !is_stored => "true".to_owned(),
+        (
+            ClusterNetwork::MULTICAST | ClusterNetwork::DIRECT_ROUTING | ClusterService::DSR,
+            Ok(is_on),
+        ) if !is_stored => is_on.to_string(),
+        (SourceCheck::NAME, Ok(is_on)) => if is_on { "on" } else { "off" }.to_owned(),
+        (policy::MODE | ClusterService::BALANCE, _) => typed::bare(value).to_ascii_lowercase(),
+        (MTU | VNI, _) => typed::bare(value).to_owned(),
+        _ => return,
+    };
 }
 
-/// Gives a keyword the lower case that nodes of every release read. `encrypted=False` is not one: it encrypts, as with Docker.
-pub fn lower_keyword(option: &str, value: &mut str) {
-    let with_keywords = [
-        ClusterNetwork::MULTICAST,
-        ClusterNetwork::DIRECT_ROUTING,
-        SourceCheck::NAME,
-        policy::MODE,
-        ClusterService::BALANCE,
-        ClusterService::DSR,
-    ];
-    if with_keywords.contains(&option) {
-        value.make_ascii_lowercase();
-    }
+/// Whether this driver reads an option of a network.
+pub fn is_supported(option: &str) -> bool {
+    known().contains(&option)
+}
+
+/// Checks the normalised options of a new network, as far as that needs no manager.
+pub fn check_new_network(
+    options: &BTreeMap<String, String>,
+    subnets: &[IpNet],
+    is_ingress: bool,
+) -> Result<(), ChangeRefusal> {
+    /// The outer headers on an IPv4 underlay, bytes.
+    const LEAST_OVERHEAD: u32 = 50;
+    check_node_options(options)?;
+    check_direct_routing(options, encrypted(options)?, is_ingress)?;
+    vni(options)?;
+    mtu(options, subnets, LEAST_OVERHEAD).map(drop)
+}
+
+/// Warns of the values of `encrypted` that read like off, but encrypt.
+pub fn encrypts_nevertheless(options: &BTreeMap<String, String>) -> Option<String> {
+    let value = options.get(ENCRYPTED)?;
+    (typed::stored_switch(value).is_none() && typed::switch(value) == Ok(false)).then(|| {
+        format!("{ENCRYPTED}={value} encrypts the network, as it does on Docker's own driver")
+    })
 }
 
 /// Warns of the values of `encrypted` that mean the opposite to Docker.
@@ -169,7 +192,7 @@ fn parse_vni(text: &str) -> Result<Vni, String> {
 }
 
 fn is_on(text: &str) -> Result<bool, String> {
-    ClusterNetwork::is_on(text).ok_or_else(|| "expected `true`, `false` or no value".to_owned())
+    typed::stored_switch(text).ok_or_else(|| "expected `true`, `false` or no value".to_owned())
 }
 
 fn parse_mtu(text: &str, subnets: &[IpNet], overhead: u32) -> Result<u32, String> {
@@ -202,8 +225,10 @@ mod tests {
     fn every_value_encrypts_but_the_two_that_get_a_warning() {
         for value in ["", "true", "True", "yes", "1", "no", "False", "false", "0"] {
             let mut options = one(ENCRYPTED, value);
-            adopt_encrypted(&mut options);
+            let is_surprising = encrypts_nevertheless(&options).is_some();
+            normalise(ENCRYPTED, options.get_mut(ENCRYPTED).unwrap());
 
+            assert_eq!(is_surprising, ["no", "False"].contains(&value), "{value}");
             let is_off = ["false", "0"].contains(&value);
             assert_eq!(encrypted(&options), Ok(!is_off), "{value}");
             assert_eq!(only_docker_encrypts(&options).is_some(), is_off, "{value}");
@@ -245,5 +270,25 @@ mod tests {
             warning(&["mtu", ENCRYPTED, "bogus"]).as_deref(),
             Some(message)
         );
+    }
+
+    #[test]
+    fn every_switch_is_stored_as_earlier_releases_read_it() {
+        for (option, value, stored) in [
+            (ClusterNetwork::DIRECT_ROUTING, "Yes", "true"),
+            (ClusterNetwork::DIRECT_ROUTING, "", ""),
+            (ClusterNetwork::MULTICAST, "\"off\"", "false"),
+            (ClusterService::DSR, "ON", "true"),
+            (SourceCheck::NAME, "false", "off"),
+            (SourceCheck::NAME, "1", "on"),
+            (policy::MODE, "'Audit'", "audit"),
+        ] {
+            let mut value = value.to_owned();
+            normalise(option, &mut value);
+
+            assert_eq!(value, stored, "{option}");
+            assert_eq!(check_new_network(&one(option, stored), &[], false), Ok(()));
+        }
+        assert!(check_new_network(&one(ClusterNetwork::MULTICAST, "ture"), &[], false).is_err());
     }
 }

@@ -2,13 +2,19 @@
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
+use aya::maps::{HashMap, MapData};
 use overlay_common::{
     abi::map,
     policy::{HOST, ICMP, Judgement, LogEntry, LogKey},
 };
 use overlay_model::{Protocol, Vni, rule::Ports};
+use zerocopy::FromBytes as _;
 
-use super::{Error, Pins, flows::now, maps::visit};
+use super::{
+    Error, Pins,
+    flows::now,
+    maps::{open, visit, visit_bytes},
+};
 
 /// One end of the connections.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -72,6 +78,24 @@ pub fn logged_flows(pins: &Pins) -> Result<Vec<LoggedFlow>, Error> {
         })
     };
     Ok(entries.into_iter().filter_map(read).collect())
+}
+
+/// Deletes the entries of networks that are gone, so that the next network with the same VNI does not inherit them.
+pub fn forget_logged_flows(pins: &Pins, vnis: &[Vni]) -> Result<(), Error> {
+    type Bytes<const N: usize> = [u8; N];
+    let mut keys: Vec<Bytes<{ size_of::<LogKey>() }>> = Vec::new();
+    visit_bytes(pins, map::FLOW_LOG, |bytes, _| {
+        let key = LogKey::read_from_bytes(bytes);
+        if key.is_ok_and(|key| vnis.iter().any(|vni| u32::from(*vni) == key.vni)) {
+            keys.extend(Bytes::try_from(bytes));
+        }
+    })?;
+    let mut log: HashMap<MapData, _, Bytes<{ size_of::<LogEntry>() }>> = open(pins, map::FLOW_LOG)?;
+    for key in keys {
+        // The kernel may have evicted it meanwhile.
+        drop(log.remove(&key));
+    }
+    Ok(())
 }
 
 /// The narrowest ports that a rule can name.

@@ -39,7 +39,7 @@ pub use dns::{await_dns_server, is_dns_server_awaited};
 pub use error::Error;
 pub use events::{DnsWantedEvents, DropEvent, DropEvents, MembershipEvents};
 pub use features::{AttachMode, Features, Missing, SocketHooks};
-pub use flow_log::{LoggedEnd, LoggedFlow, logged_flows};
+pub use flow_log::{LoggedEnd, LoggedFlow, forget_logged_flows, logged_flows};
 pub use flows::{ClientFlow, ContainerSocket, Flows, HostConnection, Opener, Sweep, Sweeper};
 pub use kernel::{KernelDatapath, KernelInspector};
 pub use load::{DatapathConfig, program_name};

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::{
-    Failure, admission,
-    invitation::{Answer, INVITATIONS},
+    Failure, INVITATIONS, admission,
+    invitation::Answer,
     plan::{Action, Nodes},
     record::{Admission, Autolock, Record},
     rotate_token,

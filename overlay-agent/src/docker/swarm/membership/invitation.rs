@@ -17,9 +17,6 @@ use tokio::{
 
 use super::record::Admission;
 
-/// The name of the network. Each service's name begins with it.
-pub(crate) const INVITATIONS: &str = "overlay-ebpf-join";
-
 /// Longer than a join takes to fail, and shorter than Docker waits for a task to end.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(12);
 

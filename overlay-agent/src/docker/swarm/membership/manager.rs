@@ -159,7 +159,7 @@ impl Membership<'_> {
         Ok(true)
     }
 
-    /// Nothing follows Docker's swarm yet. Its first network of this driver forms a swarm that does.
+    /// Nothing follows Docker's swarm yet. `overlay setup`, or its first network of this driver, forms a swarm that does.
     async fn without_record(
         &mut self,
         engine: &Engine,
@@ -176,10 +176,13 @@ impl Membership<'_> {
         }
         let networks = engine.networks().await?.objects.into_iter();
         let networks = networks.filter(|it| is_our_driver(&it.driver) && it.name != INVITATIONS);
-        let Some(first) = networks.min_by_key(|network| network.created_ns) else {
+        let first = networks.min_by_key(|network| network.created_ns);
+        if first.is_none() && !self.is_asked {
             return Ok(false);
-        };
-        if !is_younger_than(&first, self.driver.agent.started.elapsed()) {
+        }
+        if let Some(first) = first
+            && !is_younger_than(&first, self.driver.agent.started.elapsed())
+        {
             // A swarm that was formed by hand may have it.
             self.problems.push(Problem::new(
                 format!("Docker's swarm has the network {}, but this node is not part of a cluster yet", first.name),

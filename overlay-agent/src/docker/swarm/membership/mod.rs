@@ -12,7 +12,11 @@ mod seal;
 mod settings;
 mod store;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures_util::future::select_ok;
 use overlay_api::{
@@ -37,7 +41,6 @@ use tokio::{
 };
 use tracing::{debug, info};
 
-pub(crate) use self::invitation::INVITATIONS;
 use self::{
     invitation::Answer,
     manager::Managing,
@@ -49,6 +52,7 @@ pub(in crate::docker) use self::{
     store::restore_policy,
 };
 use super::joining;
+pub(super) use crate::agent::docker::joining::INVITATIONS;
 use crate::{
     docker::driver::DockerDriver,
     member::{Access, Lifecycle, stored_key},
@@ -113,11 +117,13 @@ pub(in crate::docker) async fn run(
         followed: None,
         secret: None,
         is_contested: false,
+        is_asked: false,
         set_back: None,
         problems: Vec::new(),
     };
     loop {
         let began = Instant::now();
+        membership.is_asked = driver.records.wants_cluster.swap(false, Ordering::Relaxed);
         let is_busy = membership.compare().await;
         let problems = std::mem::take(&mut membership.problems);
         driver.agent.problems.set(Kind::Node, problems);
@@ -171,6 +177,8 @@ struct Membership<'a> {
     secret: Option<(u128, Instant)>,
     /// Whether leases are to be [moved](leases).
     is_contested: bool,
+    /// Whether `overlay setup` has asked for the running comparison.
+    is_asked: bool,
     /// When this host last rebuilt the swarm because a node was ahead of its log.
     set_back: Option<Instant>,
     /// The problems that the running comparison has found.
@@ -230,8 +238,8 @@ impl Membership<'_> {
                         "run `overlay doctor` on a manager",
                     ).outage(),
                     None => Problem::new(
-                        "this node has not joined yet; it does so once Docker Swarm has a network of this driver",
-                        "create such a network; if there is one, run `overlay doctor` on a manager",
+                        "this node has not joined yet; it does so once a manager has formed the cluster",
+                        "run `overlay setup` on a manager",
                     ),
                 });
             }

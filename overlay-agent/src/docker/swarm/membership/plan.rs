@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use overlay_docker::engine::{EngineNode, EngineTask};
 use overlay_model::{Availability, Member, NodeId, Role};
 
-use crate::problems::Problem;
+use crate::{agent::docker::joining::obstacle, problems::Problem};
 
 /// Seconds in which a node that was invited has been linked.
 const LINK_TIME_S: u64 = 120;
@@ -163,6 +163,16 @@ impl Nodes {
                 ));
             }
         }
+        // An invited node joins first, and is linked afterwards.
+        for node in self
+            .dockers
+            .iter()
+            .filter(|it| follows && self.linked(it).is_none())
+        {
+            let joining = similar(node, &unmatched).map(|it| it.member.id);
+            unmatched
+                .retain(|it| Some(it.member.id) != joining || it.member.docker_node().is_some());
+        }
         problems.extend(unmatched.into_iter().map(|Ours { member, .. }| {
             let name = &member.hostname;
             Problem::new(
@@ -185,23 +195,6 @@ fn similar<'a>(node: &EngineNode, candidates: &[&'a Ours]) -> Option<&'a Ours> {
     };
     let best = candidates.iter().copied().max_by_key(|ours| likeness(ours));
     best.filter(|ours| likeness(ours) > (false, false, true))
-}
-
-/// What a user must do before a node of Docker's can join.
-fn obstacle(node: &EngineNode, follows: bool) -> Option<&'static str> {
-    if !node.is_ready {
-        Some("start Docker there, or remove the node with `docker node rm`")
-    } else if node.plugin.is_none() && node.role == Role::Manager {
-        Some(
-            "install overlay there, and run `overlay-agent enable-plugin`; if it becomes Docker's leader before, no node starts a task on networks of this driver",
-        )
-    } else if node.plugin.is_none() {
-        Some("install overlay there, and run `overlay-agent enable-plugin`")
-    } else if follows && node.role == Role::Worker && node.availability != Availability::Active {
-        Some("run `docker node update --availability active` for it, so that it can join")
-    } else {
-        None
-    }
 }
 
 #[cfg(test)]
@@ -339,6 +332,24 @@ mod tests {
                 "node renamed has the availability pause in Docker's swarm, but active in this one",
                 "node n4 is only in Docker's swarm",
                 "node n3 is not in Docker's swarm, but can use its networks",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_node_that_is_not_linked_yet_is_no_stranger() {
+        let nodes = Nodes {
+            ours: vec![ours(1, Role::Worker, None), ours(2, Role::Worker, None)],
+            dockers: vec![docker(1, Role::Worker)],
+        };
+
+        let problems = nodes.differences(true).into_iter();
+
+        assert_eq!(
+            problems.map(|it| it.detail).collect::<Vec<_>>(),
+            [
+                "node n1 is only in Docker's swarm",
+                "node n2 is not in Docker's swarm, but can use its networks",
             ]
         );
     }

@@ -77,7 +77,9 @@ fn with_failed_node(service: ClusterService) -> World {
 /// Whether each task of the service gets new connections.
 async fn open_tasks(world: &World) -> Vec<bool> {
     world.run_until_idle().await;
-    let (_, balanced) = world.owner.lock().balanced.last().cloned().unwrap();
+    let mut changes = world.owner.lock().balanced.clone();
+    changes.retain(|(id, _)| *id != overlay_model::ServiceId::RELEASED);
+    let (_, balanced) = changes.pop().unwrap();
     balanced
         .unwrap()
         .tasks

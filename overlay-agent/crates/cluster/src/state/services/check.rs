@@ -78,7 +78,7 @@ pub(super) fn options(
             problem: problem.to_owned(),
         };
         if option == ClusterService::DSR {
-            read.direct_return = ClusterService::parse_dsr(value)
+            read.direct_return = overlay_model::typed::stored_switch(value)
                 .ok_or_else(|| refuse("expected `true`, `false` or no value"))?;
         } else if !is_new(option) {
             return Err(refuse("not supported for services"));
