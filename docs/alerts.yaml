@@ -1,4 +1,4 @@
-# Alerts for Prometheus; see metrics.md. Most conditions repair themselves, so most of these rules fire after a delay.
+# Alerts for Prometheus; see reference/metrics.md. Most conditions repair themselves, so most of these rules fire after a delay.
 groups:
   - name: overlay
     rules:

@@ -1,7 +1,7 @@
 # Configuration file for overlay-agent. Each line below shows a default, or an example where it says "example".
 # To change a setting, remove the leading # from its line and from its parent keys, then restart the agent with
 # `overlay-agent --check && systemctl restart overlay-agent`.
-# /usr/share/doc/overlay/docs/configuration.md explains every key.
+# /usr/share/doc/overlay/docs/reference/configuration.md explains every key.
 
 #node: a                         # example: node name, by default the host name
 #audit_interval: 30s             # how often the agent checks the kernel state and repairs drift

@@ -1,12 +1,12 @@
-//! `SECURITY.md` names a test for each of its statements.
+//! The threat model names a test for each of its statements.
 
 use std::{fs, path::Path};
 
-const PAGE: &str = include_str!("../../SECURITY.md");
+const PAGE: &str = include_str!("../../docs/reference/threat-model.md");
 
 #[test]
 fn every_statement_about_security_names_tests_that_exist() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference");
     let rows = PAGE
         .lines()
         .filter(|line| line.starts_with("| ") && !line.ends_with("| test |"));

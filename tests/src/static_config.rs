@@ -146,7 +146,7 @@ impl Node {
     }
 }
 
-/// The whole file. docs/configuration.md describes its keys.
+/// The whole file. docs/reference/configuration.md describes its keys.
 #[derive(Clone, Debug)]
 pub struct StaticConfig(Value);
 

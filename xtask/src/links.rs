@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use crate::{files, workspace};
 
 /// The directories with pages.
-const DIRECTORIES: [&str; 5] = ["", "docs", "docs/internals", "docs/without-swarm", "tests"];
+const DIRECTORIES: [&str; 5] = ["", "docs", "docs/internals", "docs/reference", "tests"];
 
 /// `root` is the repository, or the documentation of a package.
 pub(crate) fn check(root: &Path) -> Result<()> {
@@ -61,13 +61,13 @@ mod tests {
     #[test]
     fn missing_files_and_headings_are_found() {
         let page = workspace::root().join("README.md");
-        let text = "[a](#use-it) [b](#none) ![c](docs/none.svg) [d](examples) [e](https://example.com) \
-                    [f](docs/docker.md#nodes) [g](docs/docker.md#none)";
+        let text = "[a](#use) [b](#none) ![c](docs/none.svg) [d](examples) [e](https://example.com) \
+                    [f](docs/concepts.md#terms) [g](docs/concepts.md#none)";
 
         let broken: Vec<_> = local_links(text)
             .filter(|link| !exists(&page, link))
             .collect();
 
-        assert_eq!(broken, ["#none", "docs/none.svg", "docs/docker.md#none"]);
+        assert_eq!(broken, ["#none", "docs/none.svg", "docs/concepts.md#none"]);
     }
 }

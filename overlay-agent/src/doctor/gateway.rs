@@ -130,7 +130,7 @@ fn exceptions(shared: &Shared) -> Vec<Check> {
         (
             GatewayChoice::OverlayOverflow,
             Some(
-                "they work, but see docs/gateway.md for what differs; put containers without outside access on internal networks, or set `outside.gateway: overlay` to treat all alike",
+                "they work, but see docs/reference/differences.md for what differs; put containers without outside access on internal networks, or set `outside.gateway: overlay` to treat all alike",
             ),
         ),
     ];

@@ -34,9 +34,11 @@ impl Document {
         example
     }
 
-    /// Its first block of YAML.
+    /// Its first block of YAML that has services.
     fn yaml(&self) -> &str {
-        let (_, rest) = self.0.split_once("```yaml\n").expect("a block");
+        let mut rests = self.0.split("```yaml\n").skip(1);
+        let has_services = |rest: &&str| rest.lines().take(2).any(|it| it == "services:");
+        let rest = rests.find(has_services).expect("a block");
         rest.split_once("```").expect("its end").0
     }
 
@@ -99,7 +101,7 @@ fn the_stacks_run_in_dockers_swarm() {
     scene.sh(A, "docker stack rm shop");
     scene.await_absence(A, "docker network ls", "shop_");
 
-    let project = Document::read("docs/docker.md");
+    let project = Document::read("docs/networks.md");
     let up = "docker compose --file - --project-name demo up --detach";
     scene.sh(A, &format!("{up} <<'END'\n{}END", project.yaml()));
     await_port(&scene, A);
@@ -257,7 +259,7 @@ fn traefik_serves_a_stack_and_sees_its_clients() {
 #[ignore = "`cargo xtask test package` makes the package"]
 fn containers_and_a_compose_project_run_without_dockers_swarm() {
     let (scene, _) = installed();
-    let guide = Document::read("docs/without-swarm/cluster.md");
+    let guide = Document::read("docs/without-swarm.md");
 
     let printed = scene.sh(
         A,

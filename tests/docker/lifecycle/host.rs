@@ -6,7 +6,7 @@ use overlay_tests::debian::docker;
 
 use crate::{A, NAMES, Scene};
 
-const MANUAL: &str = include_str!("../../../docs/installation.md");
+const MANUAL: &str = include_str!("../../../docs/reference/host.md");
 
 /// Prints one fact on each line, without counters and other values that change by themselves.
 const DESCRIBE: &str = r#"

@@ -20,7 +20,7 @@ const STACK: &str = "app";
 
 const WAY_OUT: &str = "tcp to the client outside";
 
-/// Stands for our findings where docs/differences.md names a difference.
+/// Stands for our findings where docs/reference/differences.md names a difference.
 const DOCUMENTED: &str = "a documented difference";
 
 /// Addresses, names, or those who answer.

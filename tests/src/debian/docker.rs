@@ -24,7 +24,7 @@ const INSTALL_AGENT: &str = "ln -s /share/overlay /share/overlay-agent /usr/bin
     cp /share/*.service /share/*.socket /share/*.mount /etc/systemd/system
     systemctl enable --now overlay-agent";
 
-/// All that the README asks for on a host of Docker's swarm.
+/// The installation without the waiting and the checks of `overlay setup`, so that it also works before a host joins a swarm.
 pub const INSTALL_PACKAGE: &str =
     "apt-get install --yes /share/overlay.deb && overlay-agent enable-plugin";
 

@@ -164,7 +164,7 @@ impl Tree {
         for page in links::pages(&self.source)? {
             self.copy_into(&page, DOCUMENTATION)?;
         }
-        for directory in ["docs", "docs/internals", "docs/without-swarm", "examples"] {
+        for directory in ["docs", "docs/internals", "docs/reference", "examples"] {
             let entries = files::list(&self.source.join(directory))?;
             for file in entries.iter().filter(|entry| entry.is_file()) {
                 self.copy_into(file, &format!("{DOCUMENTATION}/{directory}"))?;

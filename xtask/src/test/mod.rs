@@ -44,7 +44,7 @@ pub(crate) struct Options {
     kernel: Option<&'static str>,
 
     /// For `vm`: instead of testing, update the verifier's results in tests/vm/kernels.json and the table in
-    /// docs/kernels.md
+    /// docs/reference/kernels.md
     #[arg(long)]
     record: bool,
 

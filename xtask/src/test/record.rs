@@ -1,4 +1,4 @@
-//! The verifier's results on each kernel, saved in tests/vm/kernels.json and shown as a table in docs/kernels.md. The
+//! The verifier's results on each kernel, saved in tests/vm/kernels.json and shown as a table in docs/reference/kernels.md. The
 //! tests in the virtual machines write them.
 
 use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf};
@@ -63,7 +63,7 @@ impl Records {
             serde_json::to_string_pretty(&self.kernels).context("could not encode JSON")?;
         text.push('\n');
         write(&file(), &text)?;
-        let page = workspace::root().join("docs/kernels.md");
+        let page = workspace::root().join("docs/reference/kernels.md");
         let with_table = replaced(&read(&page)?, &table(&self.kernels))
             .with_context(|| format!("could not find the table in {}", page.display()))?;
         write(&page, &with_table)
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn the_page_shows_what_is_recorded() {
-        let page = include_str!("../../../docs/kernels.md");
+        let page = include_str!("../../../docs/reference/kernels.md");
         let kernels = parse(include_str!("../../../tests/vm/kernels.json")).expect("records");
 
         let made = replaced(page, &table(&kernels)).expect("a table");

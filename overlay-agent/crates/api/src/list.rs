@@ -1,4 +1,4 @@
-//! The list of all requests, in the order of docs/api.md.
+//! The list of all requests, in the order of docs/reference/api.md.
 
 #[cfg(test)]
 use super::tests::reference::Reference;

@@ -15,7 +15,7 @@ pub enum SettingsError {
         #[source]
         source: TextError,
     },
-    #[error("could not parse {} (see docs/configuration.md for all keys)", path.display())]
+    #[error("could not parse {} (see docs/reference/configuration.md for all keys)", path.display())]
     Syntax {
         path: PathBuf,
         #[source]

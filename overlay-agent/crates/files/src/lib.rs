@@ -16,6 +16,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 pub mod format;
+#[cfg(feature = "testing")]
+pub mod manual;
 mod text;
 
 pub use text::{TextError, decode, read_text};

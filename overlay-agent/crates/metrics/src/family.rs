@@ -44,7 +44,7 @@ impl From<f64> for Value {
 pub(crate) struct Family {
     /// Its whole name; `_total` at its end makes it a counter, else it is a gauge.
     pub(crate) name: &'static str,
-    help: &'static str,
+    pub(crate) help: &'static str,
     pub(crate) series: Vec<(Labels, Value)>,
 }
 

@@ -162,7 +162,7 @@ impl Row {
         })
     }
 
-    /// docs/services.md lists what `services.socket_lb: false` costs.
+    /// docs/reference/services.md lists what `services.socket_lb: false` costs.
     pub(super) fn needs_socket_programs(&self) -> bool {
         let depends_on_source = self.server.1 == Connected || self.size == LARGE[0];
         self.protocol == Udp && self.is_published() && depends_on_source
@@ -182,7 +182,7 @@ pub(super) fn all() -> Vec<Row> {
     .concat()
 }
 
-/// docs/networks.md, docs/names.md, and "Load balancing" in docs/services.md.
+/// docs/networks.md, docs/names.md, and "Load balancing" in docs/reference/services.md.
 fn between_containers() -> Vec<Row> {
     let mut rows = vec![row(Udp, Inner, To::Service, FarInner)];
     for (client, server) in [(Main, Near), (Main, Far), (Near, Main), (Far, Main)] {
@@ -225,7 +225,7 @@ fn groups() -> Vec<Row> {
     rows
 }
 
-/// docs/gateway.md, and "Source ports" in docs/networks.md.
+/// docs/firewalls.md, and "Source ports" in docs/reference/host.md.
 fn egress() -> Vec<Row> {
     let mut rows = Vec::new();
     for client in [Main, Near, Bridged, Plain] {

@@ -1,4 +1,4 @@
-//! The page of configuration keys is complete, and its examples are valid.
+//! The page of configuration keys is generated from the comments of the keys, and its examples are valid.
 
 use std::{collections::BTreeSet, fs, marker::PhantomData};
 
@@ -9,7 +9,7 @@ use serde::{
 
 use crate::{Settings, typed};
 
-const PAGE: &str = include_str!("../../../../../docs/configuration.md");
+const PAGE: &str = include_str!("../../../../../docs/reference/configuration.md");
 
 /// The file that packages install.
 const PACKAGED: &str = include_str!("../../../../package/agent.yaml");
@@ -68,6 +68,68 @@ fn keys() -> BTreeSet<String> {
         keys.extend(names.iter().map(|name| format!("{prefix}{name}")));
     }
     keys
+}
+
+/// The title of each table, with the types that it has and the keys under which they stand.
+const TABLES: [(&str, &[(&str, &str)]); 10] = [
+    ("Sections and this host", &[("File", "")]),
+    (
+        "The data plane",
+        &[("Datapath", "datapath."), ("Limits", "datapath.limits.")],
+    ),
+    ("Events", &[("Events", "events.")]),
+    ("Docker", &[("Docker", "docker.")]),
+    ("Metrics", &[("Metrics", "metrics.")]),
+    ("Egress", &[("Outside", "outside.")]),
+    ("Encryption", &[("Encryption", "encryption.")]),
+    ("DNS", &[("Dns", "dns.")]),
+    (
+        "Services",
+        &[
+            ("Services", "services."),
+            ("Timeouts", "services.timeouts."),
+        ],
+    ),
+    (
+        "The cluster",
+        &[
+            ("Cluster", "cluster."),
+            ("Node", "cluster.nodes[]."),
+            ("Endpoint", "cluster.nodes[].endpoints[]."),
+            ("Network", "cluster.networks[]."),
+        ],
+    ),
+];
+
+/// A row for each field of a type, from its comment.
+fn rows(name: &str, prefix: &str) -> Vec<String> {
+    let source = include_str!("../typed.rs");
+    let (_, rest) = source.split_once(&format!("struct {name} {{\n")).unwrap();
+    let (mut rows, mut comment) = (Vec::new(), Vec::new());
+    for line in rest.lines().take_while(|line| *line != "}").map(str::trim) {
+        comment.extend(line.strip_prefix("/// "));
+        if let Some((key, _)) = line
+            .strip_prefix("pub(super) ")
+            .and_then(|it| it.split_once(':'))
+        {
+            let text = std::mem::take(&mut comment).join(" ");
+            let (meaning, default) = text.split_once(" Default: ").unwrap_or((&text, ""));
+            assert!(!meaning.is_empty(), "{prefix}{key} has no comment");
+            rows.push(format!("| `{prefix}{key}` | {default} | {meaning} |\n"));
+        }
+    }
+    rows
+}
+
+#[test]
+fn the_reference_is_what_the_comments_give() {
+    let table = |(title, types): (&str, &[(&str, &str)])| {
+        let rows = types.iter().flat_map(|(name, prefix)| rows(name, prefix));
+        let rows: String = rows.collect();
+        format!("\n### {title}\n\n| key | default | meaning |\n|---|---|---|\n{rows}")
+    };
+
+    overlay_files::manual::compare("configuration.md", &TABLES.map(table).concat()).unwrap();
 }
 
 #[test]

@@ -195,3 +195,17 @@ fn failed(map: &'static str) -> impl FnOnce(aya::maps::MapError) -> Error {
         source,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_reference_has_every_drop_reason() {
+        let reasons = overlay_common::reason::Reason::ALL.iter();
+        let rows = reasons.map(|it| format!("| `{}` | {} |\n", it.label(), it.hint()));
+        let rows = rows.collect::<Vec<_>>().concat();
+
+        let table = format!("\n| reason | meaning |\n|---|---|\n{rows}");
+
+        overlay_files::manual::compare("packets.md", &table).unwrap();
+    }
+}

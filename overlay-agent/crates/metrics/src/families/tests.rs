@@ -21,7 +21,6 @@ use crate::{
 
 const ALERTS: &str = include_str!("../../../../../docs/alerts.yaml");
 const DASHBOARD: &str = include_str!("../../../../../docs/dashboard.json");
-const DOCUMENTATION: &str = include_str!("../../../../../docs/metrics.md");
 
 fn status() -> Status {
     Status {
@@ -205,19 +204,8 @@ fn small() -> Snapshot {
     })
 }
 
-/// The names in the first column of the page's tables.
-fn documented() -> BTreeSet<&'static str> {
-    let rows = DOCUMENTATION
-        .lines()
-        .filter_map(|line| line.strip_prefix("| `"));
-    let names = rows.filter_map(|row| Some(row.split_once('`')?.0));
-    names
-        .map(|name| name.split('{').next().unwrap_or_default())
-        .collect()
-}
-
 #[test]
-fn the_documentation_has_every_metric_and_no_other() {
+fn the_reference_is_what_the_metrics_give() {
     let families = families(&small());
     let without_series: Vec<_> = families
         .iter()
@@ -227,7 +215,14 @@ fn the_documentation_has_every_metric_and_no_other() {
 
     assert!(without_series.is_empty(), "{without_series:?}");
     assert_eq!(names.len(), families.len(), "a name is used twice");
-    assert_eq!(documented(), names);
+    let row = |family: &Family| {
+        let labels: Vec<&str> = family.series[0].0.iter().map(|label| label.0).collect();
+        let (name, labels, help) = (family.name, labels.join(", "), family.help);
+        format!("| `{name}` | {labels} | {help}. |\n")
+    };
+    let rows: String = families.iter().map(row).collect();
+    let table = format!("\n| metric | labels | meaning |\n|---|---|---|\n{rows}");
+    overlay_files::manual::compare("metrics.md", &table).unwrap();
 }
 
 #[test]

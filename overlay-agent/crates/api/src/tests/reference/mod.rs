@@ -1,19 +1,13 @@
-//! docs/api.md: made from the JSON schemas of the types, which are checked against what serde does.
+//! docs/reference/api.md: made from the JSON schemas of the types, which are checked against what serde does.
 
 mod markdown;
 mod values;
-
-use std::{env, fs, path::Path};
 
 use schemars::{JsonSchema, SchemaGenerator, generate::SchemaSettings};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
 
 use crate::{Call, error::ErrorBody, fake, list, types::Event};
-
-/// Environment variable: write the page instead of comparing it.
-const REWRITE: &str = "OVERLAY_REWRITE";
-const COMMAND: &str = "OVERLAY_REWRITE=1 cargo test -p overlay-api reference";
 
 /// Schemas by the name of their type.
 type Definitions = Map<String, Value>;
@@ -165,22 +159,7 @@ fn choices(schema: &Value) -> Option<Vec<Value>> {
 
 #[test]
 fn the_page_is_what_the_types_give() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/api.md");
-    let page = fs::read_to_string(&path).unwrap();
-    let marker = format!("<!-- the rest is made by `{COMMAND}` -->\n");
-    let (introduction, _) = page.split_once(&marker).expect("the marker");
-
-    let tables = markdown::tables(&Reference::new());
-
-    let expected = format!("{introduction}{marker}{tables}");
-    if env::var_os(REWRITE).is_some() {
-        fs::write(&path, expected).unwrap();
-    } else {
-        assert!(
-            page == expected,
-            "docs/api.md differs from the types; run `{COMMAND}`"
-        );
-    }
+    overlay_files::manual::compare("api.md", &markdown::tables(&Reference::new())).unwrap();
 }
 
 #[test]
