@@ -82,7 +82,7 @@ pub(super) struct Datapath {
     pub(super) attach: Attach,
     /// The type of interface that new endpoints get: `veth` pairs, `netkit` pairs (Linux 6.12), or `auto`, which uses netkit if the
     /// kernel supports it. Existing endpoints keep their interfaces. netkit is [about as fast as
-    /// veth](../benchmarks.md#netkit-pairs), but if a container sends IP fragments to a virtual IP out of order, netkit drops them.
+    /// veth](../internals/benchmarks.md#netkit-pairs), but if a container sends IP fragments to a virtual IP out of order, netkit drops them.
     /// This only affects containers that forward packets, because other containers send their fragments in order.
     ///
     /// Default: `veth`
