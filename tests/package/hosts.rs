@@ -188,6 +188,7 @@ fn a_host_lives_with_the_debian_package_from_its_installation_to_its_purge() {
         "var/lib/overlay/",
         "etc/systemd/system/",
         "etc/udev/",
+        "etc/ufw/",
     ];
     assert_eq!(hosts.new_files(LAST, &before, &kept), [""; 0]);
 

@@ -185,7 +185,7 @@ fn wrong_values_of_the_options_are_refused() {
 
     for (option, expected) in [
         ("multicast=all", "`true`, `false`"),
-        ("source-check=never", "`off`"),
+        ("source-check=never", "no, off or 0"),
     ] {
         let error =
             refusal(&swarm[0], &["network", "create", "--opt", option, "red"]).expect("a refusal");

@@ -23,7 +23,7 @@ pub(crate) fn a_label_publishes_ports_for_some_clients(scene: &Scene) {
     scene.run(
         B,
         "odd",
-        "--network blue --label 'overlay.publish=8083:80 from=10.0.0.0/8'",
+        "--network blue --label 'overlay.publish=8083:80 from=10.0.0/8'",
     );
 
     scene.await_success(A, &request(scene, B, 8081));
