@@ -594,6 +594,12 @@ fn containers_of_dockers_nftables_backend_reach_our_ports() {
             &format!("docker run --rm --network {network} box:1 curl --max-time 8 {own}:8080"),
         );
     }
+    // Docker's tables are not a firewall of the host's that closes a port.
+    scene.sh(
+        A,
+        "overlay doctor >&2 || true
+        test \"$(overlay doctor --format '{{.Verdict}} {{.Name}}' | grep ' firewall$')\" = 'ok firewall'",
+    );
 }
 
 #[test]
