@@ -237,7 +237,7 @@ fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
     scene.await_nodes(B, "a:Active: b:Active:Leader d:Active:");
     scene.await_success(
         C,
-        "overlay status | grep 'not part of a cluster: create a network'",
+        "overlay status | grep 'not part of a cluster: run .overlay setup. on a manager'",
     );
     scene.sh(C, "overlay node ls 2>&1 | grep 'joins automatically'");
     // curl could not connect, or got no answer in time.
