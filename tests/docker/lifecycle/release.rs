@@ -59,11 +59,18 @@ fn queries_wait_for_the_agent_until_every_dockerd_has_restarted() {
         scene.await_success(B, "docker run --rm --network dockers box:1 curl --retry 3 --retry-all-errors --max-time 2 control");
     };
 
+    // A dockerd that has started with 0.6.0 or later already knows the names, so no query has to wait for the agent.
+    let must_wait = is_before(6);
+    let absence = if must_wait {
+        "systemctl restart overlay-agent".to_owned()
+    } else {
+        format!("{STOP_AGENT}; sleep 3; systemctl start overlay-docker.socket overlay-agent")
+    };
     for (place, step) in [(B, UPGRADE), (B, RESTART), (A, UPGRADE)] {
         scene.sh(place, step);
         await_both_drivers();
-        scene.await_holding(true);
-        scene.assert_no_lookup_fails_during("systemctl restart overlay-agent");
+        scene.await_holding(must_wait);
+        scene.assert_no_lookup_fails_during(&absence);
     }
 
     scene.sh(A, RESTART);

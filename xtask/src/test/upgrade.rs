@@ -39,7 +39,11 @@ pub(super) const WITH_DOCKER: &str = "release::udp_services";
 const ONLY_BEFORE: [(&str, u32); 2] = [("output_rules::", 4), ("opened_chains::", 5)];
 
 /// The same for the releases from a minor version on.
-const ONLY_SINCE: [(&str, u32); 2] = [("release::", 2), (WITH_DOCKER, 6)];
+const ONLY_SINCE: [(&str, u32); 3] = [
+    ("release::", 2),
+    (WITH_DOCKER, 6),
+    ("release::names_resolve_after_a_downgrade", 6),
+];
 
 const RELEASES: &str = "releases";
 
