@@ -46,14 +46,19 @@ impl Report {
         !self.has_failed && self.findings.is_empty()
     }
 
-    fn has(&self, (verdict, cause, advice): Finding<'_>) -> bool {
+    fn lists(&self, (verdict, cause, advice): Finding<'_>) -> bool {
         let is_it = |check: &Value| {
             let says = |key: &str, text| check[key].as_str().is_some_and(|it| it.contains(text));
             says("verdict", "fail") == (verdict == Fail)
                 && says("detail", cause)
                 && says("remedy", advice)
         };
-        self.has_failed == (verdict == Fail) && self.findings.iter().any(is_it)
+        self.findings.iter().any(is_it)
+    }
+
+    /// Whether it lists the finding, and has the status that belongs to it.
+    fn has(&self, finding: Finding<'_>) -> bool {
+        self.has_failed == (finding.0 == Fail) && self.lists(finding)
     }
 }
 
@@ -142,7 +147,8 @@ fn doctor_names_each_and_is_content_after_its_advice() {
 
     scene.0.power_off(B).expect("a power cut");
     await_report(&scene, "a host that is off", |it| {
-        it.has((Warn, "unreachable: b", "start the host"))
+        it.lists((Warn, "unreachable: b", "start the host"))
+            && it.has((Fail, "not checked: it is down", "`overlay doctor` there"))
     });
     scene.0.power_on(&[B]).expect("a boot");
     await_report(&scene, "after its boot", Report::is_content);
