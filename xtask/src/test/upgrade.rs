@@ -36,10 +36,10 @@ pub(super) const FIRST_PACKAGED: &str = "880d4438";
 pub(super) const WITH_DOCKER: &str = "release::udp_services";
 
 /// Tests that are only about the releases before a minor version, by the beginnings of their names.
-const ONLY_BEFORE: [(&str, u32); 2] = [("output_rules::", 4), ("opened_chains::", 5)];
+const ONLY_BEFORE: &[(&str, u32)] = &[("output_rules::", 4), ("opened_chains::", 5)];
 
 /// The same for the releases from a minor version on.
-const ONLY_SINCE: [(&str, u32); 3] = [
+const ONLY_SINCE: &[(&str, u32)] = &[
     ("release::", 2),
     (WITH_DOCKER, 6),
     ("release::names_resolve_after_a_downgrade", 6),
@@ -54,7 +54,7 @@ const LINKER: &str = "tools/bin/bpf-linker";
 pub(super) fn left_out(former: &Binaries) -> Result<Vec<&'static str>> {
     let mut tests = Vec::new();
     for (table, is_before) in [(ONLY_BEFORE, true), (ONLY_SINCE, false)] {
-        for (test, minor) in table {
+        for &(test, minor) in table {
             if former.precede(minor)? != is_before {
                 tests.push(test);
             }
