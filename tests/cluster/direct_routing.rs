@@ -464,8 +464,17 @@ fn nothing_bypasses_the_hosts_ipsec_policy() {
     );
 }
 
+/// Distributions' kernels have it as a module, which nothing loads on demand.
+fn load_br_netfilter() {
+    if !std::path::Path::new("/proc/sys/net/bridge").exists() {
+        overlay_tests::process::run(std::process::Command::new("modprobe").arg("br_netfilter"))
+            .expect("br_netfilter");
+    }
+}
+
 /// A hypervisor's firewall with these rules. The probes pass it.
 fn filter_the_link(scene: &Scene, chain: &str) {
+    load_br_netfilter();
     let switch = scene.switch();
     switch
         .sysctl("net.bridge.bridge-nf-call-iptables", "1")
@@ -573,6 +582,7 @@ fn stack_on_the_nic(scene: &Scene, commands: &[&str]) {
 
 #[test]
 fn a_bridge_that_shows_its_frames_to_the_hosts_firewall_gets_the_tunnel() {
+    load_br_netfilter();
     let scene = Scene::new(Families::V4, &["a", "b"]);
     let host = scene.swarm[1].namespace();
     let filter = |value| {
