@@ -11,8 +11,9 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_kernel::netlink::{Error, Namespace, Route, Socket};
+use overlay_model::subnet::overlap;
 
-use super::{foreign, routes};
+use super::{foreign, pair::ignore_existing, routes};
 
 const TABLE: u32 = 52_999;
 
@@ -36,10 +37,7 @@ pub(crate) fn confine(
     };
     let table = Some(TABLE);
     routes::add_route(&mut socket, &Route { table, ..route })?;
-    match socket.add_source_rule(own, subnet, TABLE, PRIORITY) {
-        Err(error) if !error.is_exists() => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
+    ignore_existing(socket.add_source_rule(own, subnet, TABLE, PRIORITY))?;
     if udp_ports.is_empty() {
         socket.delete_udp_port_rules(own, TABLE)?;
     }
@@ -70,7 +68,5 @@ pub(crate) fn is_routed_by_host(subnet: IpNet) -> Result<bool, Error> {
     let routes = Socket::open()?.routes(true)?.into_iter();
     let mut destinations =
         routes.filter_map(|it| IpNet::new(it.destination, it.prefix_length).ok());
-    Ok(destinations.any(|it| {
-        it.addr() != Ipv4Addr::UNSPECIFIED && (it.contains(&subnet) || subnet.contains(&it))
-    }))
+    Ok(destinations.any(|it| it.addr() != Ipv4Addr::UNSPECIFIED && overlap(it, subnet)))
 }

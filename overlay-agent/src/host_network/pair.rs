@@ -267,7 +267,7 @@ fn has_ipv6_address(socket: &mut Socket, ifindex: u32) -> Result<bool, Error> {
 }
 
 // Docker may already have added the same address or route.
-fn ignore_existing(added: Result<(), Error>) -> Result<(), Error> {
+pub(super) fn ignore_existing(added: Result<(), Error>) -> Result<(), Error> {
     match added {
         Err(error) if error.is_exists() => Ok(()),
         added => added,
