@@ -7,7 +7,7 @@ mod stage;
 use overlay_tests::eventually;
 
 use self::{
-    rows::{Party, Row},
+    rows::{Party, Protocol, Row},
     stage::Stage,
 };
 use crate::{A, AGREED, B, CLIENT, NAMES, Scene};
@@ -69,9 +69,10 @@ fn set_rules(scene: &Scene, stage: &Stage<'_>, from: &str, to: &str) {
         "docker service update --detach --no-resolve-image --label-add 'overlay.allow-from={from}' --label-add 'overlay.allow-to={to}' {main}"
     ));
     let rows = rows::all();
-    let first = rows
-        .iter()
-        .find(|it| it.client.0 == Party::Main && it.server.0 == Party::Near);
+    // The rules could come in the middle of a TCP connection, whose server would then never see its end.
+    let first = rows.iter().find(|it| {
+        (it.protocol, it.client.0, it.server.0) == (Protocol::Udp, Party::Main, Party::Near)
+    });
     eventually(AGREED, "the rules do not apply", || {
         stage.play(first.expect("a row"), SILENCE).is_ok() != (to == "none")
     });

@@ -98,7 +98,7 @@ def await_listener(s, to, timeout):
     s.settimeout(timeout)
 
 
-def close():
+def close(timeout):
     while open_sockets:
         s = open_sockets.pop()
         try:
@@ -107,7 +107,9 @@ def close():
             pass  # It is not connected, but its thread has woken up.
         s.close()
     for thread in threading.enumerate()[1:]:
-        thread.join()
+        thread.join(timeout)
+        if thread.is_alive():
+            raise OSError("the end of a connection has not arrived")
 
 
 control = socket.socket(socket.AF_UNIX)

@@ -12,7 +12,10 @@ use std::{
 use overlay_tests::{eventually, process::Daemon};
 use serde_json::{Value, json};
 
-use super::rows::{Party, Port, Protocol, Row, Socket, To};
+use super::{
+    ANSWER,
+    rows::{Party, Port, Protocol, Row, Socket, To},
+};
 use crate::{A, AGREED, B, CLIENT, SERVICE, Scene};
 
 /// The port to which published ports lead, and the one that `Main` forwards.
@@ -271,11 +274,13 @@ impl<'s> Stage<'s> {
     fn call(&self, party: Party, request: &Value) -> Result<Vec<String>, String> {
         let socket = self.scene.0.shared(&self.name_of(party));
         let mut stream = UnixStream::connect(socket).expect("a party");
+        stream.set_read_timeout(Some(AGREED)).expect("a time limit");
         stream
             .write_all(request.to_string().as_bytes())
             .expect("a request");
         stream.shutdown(Shutdown::Write).expect("its end");
-        let result = io::read_to_string(stream).expect("a result");
+        let result = io::read_to_string(stream)
+            .unwrap_or_else(|error| panic!("{party:?} has no result for {request}: {error}"));
         let mut words = result.split(' ').map(str::to_owned);
         match words.next().as_deref() {
             Some("ok") => Ok(words.collect()),
@@ -318,8 +323,8 @@ impl<'s> Stage<'s> {
         });
         let answer = self.call(client, &ask);
         for party in [client, server] {
-            self.call(party, &json!({ "do": "close" }))
-                .expect("closed sockets");
+            let closed = self.call(party, &json!({ "do": "close", "timeout": ANSWER }));
+            assert!(closed.is_ok(), "{row:?}: {party:?}: {closed:?}");
         }
         match &answer?[..] {
             [] => Ok(()),
