@@ -57,7 +57,7 @@ pub(super) fn walk(
         return Ok(steps.stop(
             "peer",
             format!(
-                "the route points to peer {}, which is missing from the PEER map; run `overlay repair` to repair it",
+                "the route points to peer {}, which is missing from the PEER map; run `overlay repair`",
                 route.peer.0
             ),
         ));
@@ -143,7 +143,7 @@ fn may_send(
         steps.stop(
             "interface",
             format!(
-                "{interface} is missing from the INTERFACE map (unknown-interface); run `overlay repair` to repair it"
+                "{interface} is missing from the INTERFACE map (unknown-interface); run `overlay repair`"
             ),
         );
         return Ok(None);
@@ -157,8 +157,7 @@ fn may_send(
     if entry.vni != query.network.vni || allowed != Some(source) {
         steps.stop(
             "source",
-            format!("{interface} is not allowed to send from {source} (spoofed-address); run `overlay repair` to repair \
-                 the eBPF maps"),
+            format!("{interface} is not allowed to send from {source} (spoofed-address); run `overlay repair`"),
         );
         return Ok(None);
     }

@@ -42,7 +42,7 @@ pub(super) fn walk(
         return Ok(steps.stop(
             "outer source",
             format!(
-                "{} is missing from the PEER_BY_ADDR map (unknown-peer); run `overlay repair` to repair it",
+                "{} is missing from the PEER_BY_ADDR map (unknown-peer); run `overlay repair`",
                 peer.remote
             ),
         ));
@@ -55,7 +55,7 @@ pub(super) fn walk(
     let Some(Row::Network(_, network)) = inspector.get(&Key::Network(query.network.vni))? else {
         return Ok(steps.stop(
             "network",
-            "the network is missing from the NETWORK map (unknown-network); run `overlay repair` to repair it",
+            "the network is missing from the NETWORK map (unknown-network); run `overlay repair`",
         ));
     };
     steps.pass(
@@ -153,7 +153,7 @@ fn deliver(
         return Ok(steps.stop(
             "delivery",
             format!(
-                "{} is missing from the ENDPOINT map (no-endpoint); run `overlay repair` to repair it",
+                "{} is missing from the ENDPOINT map (no-endpoint); run `overlay repair`",
                 query.destination
             ),
         ));

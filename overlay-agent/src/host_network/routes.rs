@@ -10,7 +10,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use overlay_kernel::netlink::{Error, Resolved, Route, Socket};
 use overlay_model::Attachment;
 
-use super::{DNS_ADDRESSES, InterfaceConfig};
+use super::{DNS_ADDRESSES, InterfaceConfig, pair::ignore_existing};
 
 /// Base metric: lower priority than routes that the user adds. The interface index is added, so that several interfaces can have the same route.
 const METRIC: u32 = 8192;
@@ -242,10 +242,7 @@ fn route((destination, gateway): &(IpNet, IpAddr), ifindex: u32) -> Route {
 }
 
 pub(super) fn add_route(socket: &mut Socket, route: &Route) -> Result<(), Error> {
-    match socket.add_route(route) {
-        Err(error) if !error.is_exists() => Err(error),
-        Ok(()) | Err(_) => Ok(()),
-    }
+    ignore_existing(socket.add_route(route))
 }
 
 /// An address that the route would match.
