@@ -25,6 +25,14 @@ pub(crate) struct Handle {
     node: Option<Node>,
 }
 
+/// A request to attach an endpoint to the network of this name, by itself or as a task of a service.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    pub(super) network: String,
+    pub(super) service: Option<ServiceId>,
+    swarm_events: mpsc::UnboundedSender<SwarmEvent>,
+}
+
 /// The permission to attach to a network. The network exists on this node at least as long as this value.
 #[derive(Debug)]
 pub(crate) struct AttachPermit {
@@ -75,24 +83,22 @@ impl Handle {
         service: Option<ServiceId>,
     ) -> Result<AttachPermit, ApiError> {
         let asked = Instant::now();
-        let vni = loop {
-            let network = network.to_owned();
-            let admitted = self.ask(|answer| SwarmEvent::Admit(network, service, answer));
-            match admitted.await {
-                Ok(vni) => break vni,
+        let permit = loop {
+            let request = Admission {
+                network: network.to_owned(),
+                service,
+                swarm_events: self.swarm_events.clone(),
+            };
+            match self.ask(|answer| SwarmEvent::Admit(request, answer)).await {
+                Ok(permit) => break permit,
                 Err(error) if error.kind == ErrorKind::NotFound && asked.elapsed() < VIEW_DELAY => {
                     sleep(POLL_INTERVAL).await;
                 }
                 Err(error) => return Err(error),
             }
         };
-        let permit = AttachPermit {
-            vni,
-            service,
-            swarm_events: self.swarm_events.clone(),
-        };
         match &self.encryption {
-            Some(encryption) => encryption.ready(vni).await.map(|()| permit),
+            Some(encryption) => encryption.ready(permit.vni).await.map(|()| permit),
             // Only tests have no encryption task, and their networks are not real.
             None => Ok(permit),
         }
@@ -138,6 +144,17 @@ impl Handle {
             .send(event(answer))
             .map_err(|_closed| not_in_swarm())?;
         answered.await.map_err(|_closed| not_in_swarm())?
+    }
+}
+
+impl Admission {
+    /// The controller calls this as it counts the permit, so that the permit returns even if the caller no longer waits for it.
+    pub(super) fn grant(self, vni: Vni) -> AttachPermit {
+        AttachPermit {
+            vni,
+            service: self.service,
+            swarm_events: self.swarm_events,
+        }
     }
 }
 

@@ -25,7 +25,10 @@ use tokio::{sync::oneshot, time::sleep};
 use tracing::{debug, trace};
 
 use super::{Answer, Controller, Leases, Response, idle::LeaseUsage};
-use crate::owner::addresses::{LeaseRequest, size};
+use crate::{
+    member::handle::{Admission, AttachPermit},
+    owner::addresses::{LeaseRequest, size},
+};
 
 /// The maximum number of partial leases released per cleanup. Each takes a request, and the first few may suffice.
 const MAX_RELEASED_PARTS: usize = 32;
@@ -36,15 +39,25 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 impl<L: Leases> Controller<L> {
     pub(super) fn admit(
         &mut self,
-        name: &str,
-        service: Option<ServiceId>,
-        answer: oneshot::Sender<Result<Vni, ApiError>>,
+        request: Admission,
+        answer: oneshot::Sender<Result<AttachPermit, ApiError>>,
     ) {
-        let admitted = self.check(name, service);
-        if let Ok(vni) = admitted {
+        let permit = self.check(&request.network, request.service).map(|vni| {
             *self.attaching.entry(vni).or_default() += 1;
+            request.grant(vni)
+        });
+        self.answer(answer, permit);
+    }
+
+    pub(super) fn end_attempt(&mut self, vni: Vni) {
+        if let Some(attaching) = self.attaching.get_mut(&vni) {
+            *attaching = attaching.saturating_sub(1);
         }
-        self.answer(answer, admitted);
+        self.batch.has_detached |= !self.is_attaching(vni) && self.held_back.remove(&vni);
+    }
+
+    pub(super) fn is_attaching(&self, vni: Vni) -> bool {
+        self.attaching.get(&vni).is_some_and(|count| *count > 0)
     }
 
     pub(super) fn check(&self, name: &str, service: Option<ServiceId>) -> Result<Vni, ApiError> {
@@ -253,10 +266,7 @@ impl<L: Leases> Controller<L> {
     }
 
     pub(super) fn is_used(&self, lease: &Lease) -> bool {
-        self.attaching
-            .get(&lease.vni)
-            .is_some_and(|count| *count > 0)
-            || (self.in_use)(lease)
+        self.is_attaching(lease.vni) || (self.in_use)(lease)
     }
 
     /// Requests the addresses of local endpoints that no lease covers. Waits for two cleanups in a row, because the

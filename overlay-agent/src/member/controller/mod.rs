@@ -46,6 +46,7 @@ use self::{
 };
 use super::{
     claims::{claims, unannounced_aliases},
+    handle::{Admission, AttachPermit},
     health::Checks,
     tasks::Tasks,
 };
@@ -81,12 +82,7 @@ pub(crate) enum SwarmEvent {
     Resume(String),
     Attached(Arc<Attachment>),
     Detached(Arc<Attachment>),
-    /// An endpoint is to be attached to the network of this name, by itself or as a task of a service.
-    Admit(
-        String,
-        Option<ServiceId>,
-        oneshot::Sender<Result<Vni, ApiError>>,
-    ),
+    Admit(Admission, oneshot::Sender<Result<AttachPermit, ApiError>>),
     /// An attempt to attach to this network has finished, successfully or not.
     Done(Vni),
     /// An endpoint needs an address that no current lease covers.
@@ -112,6 +108,9 @@ pub(crate) struct Controller<L> {
     endpoints: Endpoints,
     /// How many endpoints are being attached to each network.
     attaching: BTreeMap<Vni, usize>,
+    /// Networks that have lost an endpoint while another was being attached. Their leases are reviewed when that has finished, because
+    /// no node refuses calls to an ended task as long as its address is leased.
+    held_back: BTreeSet<Vni>,
     /// Networks whose claims this node receives: local ones, and those behind published ports.
     subscribed: BTreeSet<Vni>,
     /// Nodes that the gossip probes at short intervals.
@@ -209,6 +208,7 @@ impl<L: Leases> Controller<L> {
             announce,
             endpoints: Endpoints::new(endpoints.into_values(), announced.keys().copied().collect()),
             attaching: BTreeMap::new(),
+            held_back: BTreeSet::new(),
             subscribed,
             watched: BTreeSet::new(),
             docker_ports: (0, BTreeSet::new()),
@@ -356,13 +356,12 @@ impl<L: Leases> Controller<L> {
                 self.endpoints.remove(&attachment.id);
                 self.tasks.forget(&attachment.id);
                 self.batch.has_detached = true;
-            }
-            SwarmEvent::Admit(network, service, answer) => self.admit(&network, service, answer),
-            SwarmEvent::Done(vni) => {
-                if let Some(attaching) = self.attaching.get_mut(&vni) {
-                    *attaching = attaching.saturating_sub(1);
+                if self.is_attaching(attachment.vni) {
+                    self.held_back.insert(attachment.vni);
                 }
             }
+            SwarmEvent::Admit(request, answer) => self.admit(request, answer),
+            SwarmEvent::Done(vni) => self.end_attempt(vni),
             SwarmEvent::Lease(vni, request, answer) => self.lease(vni, request, answer),
         }
     }

@@ -285,6 +285,40 @@ async fn a_failed_attempt_leaves_no_network_behind() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_attempt_that_does_not_wait_for_its_permit_leaves_no_network_behind() {
+    let world = World::new(view(5), &[]);
+
+    tokio::select! {
+        biased;
+        _ = world.handle.admit("blue", None) => panic!("the controller has not run yet"),
+        () = std::future::ready(()) => {}
+    }
+    world.run_until_idle().await;
+
+    assert!(world.plan().desired.networks.is_empty());
+    assert_eq!(
+        world.announce.take(),
+        ["subscribe 4096", "unsubscribe 4096"]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_address_that_is_vacated_during_an_attachment_is_released_right_after_it() {
+    let mut view = view(5);
+    view.leases.extend([lease("10.1.0.2/32", 1, 3)]);
+    let world = World::new(view, &[attachment(1)]);
+    let permit = world.handle.admit("blue", None).await.unwrap();
+    world.detach(1);
+    world.run_until_idle().await;
+    assert!(world.leases.state().returned.is_empty());
+
+    drop(permit);
+    world.run_until_idle().await;
+
+    assert_eq!(world.leases.state().returned.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_endpoint_that_is_not_admitted_gets_the_reason() {
     let world = World::new(view(5), &[]);
 
