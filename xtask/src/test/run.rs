@@ -105,6 +105,7 @@ pub(super) fn run(
     let filterset = filterset(&suites, options, &needs.left_out);
     let mut command = nextest::command(&program, &targets, &filterset, is_privileged);
     command
+        .args(options.full.then_some("--profile=gate"))
         .envs(needs.files)
         .envs([guests::write(&needs.guests)?])
         .envs(seeds.iter().cloned());
