@@ -270,11 +270,7 @@ async fn a_network_exists_from_its_first_endpoint_to_its_last() {
     assert!(plan.desired.this_node().unwrap().blocks.is_empty());
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_failed_attempt_leaves_no_network_behind() {
-    let world = World::new(view(5), &[]);
-
-    drop(world.handle.admit("blue", None).await.unwrap());
+async fn assert_network_came_and_went(world: &World) {
     world.run_until_idle().await;
 
     assert!(world.plan().desired.networks.is_empty());
@@ -282,6 +278,15 @@ async fn a_failed_attempt_leaves_no_network_behind() {
         world.announce.take(),
         ["subscribe 4096", "unsubscribe 4096"]
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_attempt_leaves_no_network_behind() {
+    let world = World::new(view(5), &[]);
+
+    drop(world.handle.admit("blue", None).await.unwrap());
+
+    assert_network_came_and_went(&world).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -293,13 +298,8 @@ async fn an_attempt_that_does_not_wait_for_its_permit_leaves_no_network_behind()
         _ = world.handle.admit("blue", None) => panic!("the controller has not run yet"),
         () = std::future::ready(()) => {}
     }
-    world.run_until_idle().await;
 
-    assert!(world.plan().desired.networks.is_empty());
-    assert_eq!(
-        world.announce.take(),
-        ["subscribe 4096", "unsubscribe 4096"]
-    );
+    assert_network_came_and_went(&world).await;
 }
 
 #[tokio::test(start_paused = true)]
