@@ -55,6 +55,9 @@ const SERVER: &[&str] = &[
 /// Looks up names two hundred times a second.
 const LOOKUPS: &str = include_str!("../../../tests/docker/lifecycle/lookups.py");
 
+/// Each lookup that waits for a restarting agent holds a socket. The usual limit of 1024 files would last for five seconds.
+const WAITING_LOOKUPS: u32 = 8192;
+
 /// A client on the switch, and the port of `s0`, which it asks two hundred times a second. The port of each other service is its number higher.
 const CLIENT: &str = "192.0.2.200";
 const PORT: u16 = 8080;
@@ -187,7 +190,8 @@ impl DenseHost {
                     --replicas {REPLICAS} --publish {PORT}:80 --label overlay.allow-to=s1:80 \
                     --health-cmd 'curl -sf localhost' --health-interval 1h --health-start-period 2m \
                     --health-start-interval 1s --update-parallelism 4 --update-monitor 1ms {IMAGE}
-                docker run --detach --name resolving --network dense {IMAGE} tail --follow /dev/null"
+                docker run --detach --name resolving --network dense --ulimit nofile={WAITING_LOOKUPS} \
+                    {IMAGE} tail --follow /dev/null"
             ),
         )?;
         Ok(Self {
