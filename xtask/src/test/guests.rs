@@ -90,6 +90,9 @@ const CARDS: [(&str, &str, &str); 3] = [
 /// Ends a test that hangs. Some take twenty minutes on a busy machine.
 const TIMEOUT: Duration = Duration::from_mins(45);
 
+/// That of the two slowest guests. They need twenty minutes of CPU time, and get a quarter of a CPU beside the other tests.
+const TIMEOUT_BESIDE_OTHERS: Duration = Duration::from_hours(3);
+
 /// That of the written and generated stacks.
 const TIMEOUT_OF_STACKS: Duration = Duration::from_hours(48);
 
@@ -280,7 +283,7 @@ pub(super) fn cards(kernel: &str, filter: Option<&str>) -> Result<Vec<Guest>> {
 
 /// Tests of the upgrade of encrypted networks. Each takes seven minutes of CPU time, so the gate only has that with the default settings.
 pub(super) fn upgrade(settings: &Settings<'_>) -> Result<Vec<Guest>> {
-    let mut machine = Machine::new(WITH_ESP, 2 * TIMEOUT, built("upgrade")?);
+    let mut machine = Machine::new(WITH_ESP, TIMEOUT_BESIDE_OTHERS, built("upgrade")?);
     machine.count_instructions();
     let mut guests = machine.tests(&listed(&machine.program)?, &[ENCRYPTED], settings.filter)?;
     guests.retain(|(name, _)| {
@@ -307,7 +310,7 @@ pub(super) fn docker_swarm(kernel: &str, stacks: Stacks, filter: Option<&str>) -
 /// Docker stops a task two seconds after it has withdrawn it. In real time, an emulated agent needs longer to follow. So the clock
 /// of this machine counts instructions, and a run with these tests builds the real package.
 pub(super) fn routing_mesh(settings: &Settings<'_>) -> Result<Vec<Guest>> {
-    let mut machine = Machine::for_docker(WITH_ESP, 2 * TIMEOUT, built("lifecycle")?);
+    let mut machine = Machine::for_docker(WITH_ESP, TIMEOUT_BESIDE_OTHERS, built("lifecycle")?);
     machine.count_instructions();
     machine.tests(&listed(&machine.program)?, &[MESH], settings.filter)
 }
