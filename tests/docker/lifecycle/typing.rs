@@ -75,6 +75,7 @@ fn no_check_passes_for_a_node_without_an_agent(scene: &Scene) {
 
     scene.sh(B, INSTALL_PACKAGE);
     scene.await_success(A, "docker node inspect b | grep overlay-ebpf");
+    scene.await_success(A, "test $(overlay node ls | grep --count Ready) = 2");
 
     let report = scene.sh(A, "overlay doctor --all-nodes");
     assert!(
