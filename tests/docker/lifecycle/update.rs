@@ -24,9 +24,10 @@ fn a_rolling_update_under_load_loses_no_request() {
     );
 
     scene.await_success(A, "overlay service ls | grep 2/2");
-    for load in loads {
+    for (port, load) in ports.iter().zip(loads) {
         let record = load.stop().expect("requests");
-        record.assert_answered();
+        let failures: Vec<_> = record.failures().collect();
+        assert!(failures.is_empty(), "{port:?}: {failures:?}");
         assert!(
             record.answers().len() > 2,
             "no new task has answered: {:?}",

@@ -2,11 +2,11 @@
 //! failure.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{ErrorKind, Read as _, Write as _},
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket},
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     thread::{self, JoinHandle},
@@ -16,6 +16,9 @@ use std::{
 use anyhow::{Context as _, Result, anyhow};
 
 use crate::{Namespace, interrupt};
+
+/// How often a client asks for a port before it takes one that it has used. Some tests leave it only a few.
+const PORT_DRAWS: u32 = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
@@ -160,7 +163,7 @@ impl Target {
                 let begun = Instant::now();
                 let outcome = match self.kind {
                     RequestKind::Http => self.get(),
-                    RequestKind::Udp => datagram(&self.socket()?, number),
+                    RequestKind::Udp => datagram(&self.socket_of_new_flow()?, number),
                     RequestKind::UdpFlow => {
                         if kept.is_none() {
                             kept = Some(self.socket()?);
@@ -195,6 +198,21 @@ impl Target {
             Ok(name) => Outcome::Answered(name),
             Err(error) => failed(&error, Outcome::Broken),
         }
+    }
+
+    /// The kernel chooses ports at random. A datagram from one that was used in the last minutes would continue that port's
+    /// flow, and so go to its task even if that is ending.
+    fn socket_of_new_flow(&self) -> Result<UdpSocket> {
+        static USED: Mutex<BTreeSet<(SocketAddr, SocketAddr)>> = Mutex::new(BTreeSet::new());
+        for _ in 0..PORT_DRAWS {
+            let socket = self.socket()?;
+            let flow = (socket.local_addr()?, self.to);
+            let mut used = USED.lock().unwrap_or_else(PoisonError::into_inner);
+            if used.insert(flow) {
+                return Ok(socket);
+            }
+        }
+        self.socket()
     }
 
     fn socket(&self) -> Result<UdpSocket> {
