@@ -23,9 +23,13 @@ fn ceiling(program: &str) -> u32 {
         "from_container" => 225_000,
         "from_underlay" => 138_000,
         "from_tunnel" => 110_000,
+        // Besides a policy, it has the whole path of a published port's replies.
+        "from_bridged" => 72_000,
         "from_layer3" => 59_000,
-        "to_container" | "from_bridged" | "to_bridged" => 23_000,
-        _ => 17_000,
+        "to_container" | "to_bridged" => 23_000,
+        "from_host" | "xdp_underlay" => 17_000,
+        _ if program.starts_with("sock_connect") || program.starts_with("sock_sendmsg") => 17_000,
+        _ => 3000,
     }
 }
 
@@ -215,6 +219,9 @@ fn the_verifier_stays_below_its_ceiling_and_keeps_all_branches() {
         branches: branches(),
     };
     assert!(now.instructions.len() >= 4, "{now:?}");
+    for (program, count) in &now.instructions {
+        assert!(*count <= ceiling(program), "{program} needs {count}");
+    }
     if env::var_os(VARIABLE).is_some() {
         keep(&now);
         return;
@@ -234,7 +241,4 @@ fn the_verifier_stays_below_its_ceiling_and_keeps_all_branches() {
     assert_eq!(now.lacks, before.lacks);
     let names = |kernel: &Kernel| kernel.instructions.keys().cloned().collect::<Vec<_>>();
     assert_eq!(names(&now), names(&before), "record it anew");
-    for (program, count) in &now.instructions {
-        assert!(*count <= ceiling(program), "{program} needs {count}");
-    }
 }

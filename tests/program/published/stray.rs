@@ -57,7 +57,7 @@ fn bridged() -> (Fixture, Family) {
     (fixture, families()[0])
 }
 
-fn reply(family: &Family, source: [u8; 4], protocol: u8) -> Vec<u8> {
+fn reply(family: &Family, source: impl Into<IpAddr>, protocol: u8) -> Vec<u8> {
     let server = source.into();
     from_task(&Family { server, ..*family }, protocol, SYN | ACK)
 }
@@ -90,6 +90,20 @@ fn a_reply_at_the_bridge_becomes_what_it_would_at_the_endpoint() {
 }
 
 #[test]
+fn a_reply_to_an_ipv6_client_is_found_by_the_endpoints_ipv6_address() {
+    let (mut fixture, family) = (bridged().0, families()[1]);
+    let packet = reply(&family, [0xfd00_u16, 18, 0, 0, 0, 0, 0, 3], UDP);
+    expect_unchanged(&mut fixture, FROM_BRIDGED, &packet);
+    fixture.run(FROM_UNDERLAY, &from_client(&family, UDP, NEAR, 0));
+
+    let outcome = fixture.run(FROM_BRIDGED, &packet);
+
+    expect(&outcome, Walk::PublishedReply);
+    let usual = fixture.run(FROM_CONTAINER, &reply(&family, family.server, UDP));
+    assert_eq!(outcome.packet, usual.packet);
+}
+
+#[test]
 fn a_tcp_connection_from_the_bridges_address_is_the_containers_own() {
     let (mut fixture, family) = bridged();
     fixture.run(FROM_UNDERLAY, &from_client(&family, TCP, NEAR, SYN));
@@ -103,14 +117,18 @@ fn a_forwarding_task_can_report_its_mtu_to_the_client() {
     let request = fixture
         .run(FROM_UNDERLAY, &from_client(&family, UDP, NEAR, 0))
         .packet;
-    let error = [&[3, 4, 0, 0, 0, 0, 5, 0], &request[14..42]].concat();
-    let error = between(
-        (SERVER_MAC, GATEWAY_MAC),
-        family.server,
-        outside(&family).0,
-        1,
-        &error,
-    );
+    let message = [&[3, 4, 0, 0, 0, 0, 5, 0], &request[14..42]].concat();
+    let to = |client| {
+        between(
+            (SERVER_MAC, GATEWAY_MAC),
+            family.server,
+            client,
+            1,
+            &message,
+        )
+    };
+    let error = to(outside(&family).0);
+    expect_unchanged(&mut fixture, FROM_BRIDGED, &to([203, 0, 113, 99].into()));
 
     let outcome = fixture.run(FROM_BRIDGED, &error);
 

@@ -39,6 +39,8 @@ pub(crate) struct Slots {
     parsed: Slot<Parsed>,
     stray: stray::Slots,
     verdict: Slot<Verdict>,
+    /// In a register, it would make the verifier check the policy twice.
+    is_flooded: Slot<bool>,
 }
 
 /// The verdict for a container's packet if it is a reply to the client of a published port. No rule applies to those.
@@ -70,7 +72,7 @@ pub(crate) fn decide(frame: &mut TcFrame, hook: Hook, slots: &mut Slots) -> Outc
     }
     let (endpoint, is_ingress) = (port.endpoint, hook == Hook::ToBridged);
     to_container::pull_headers(frame);
-    let is_flooded = is_ingress && is_flooded(frame, port);
+    let is_flooded = is_ingress && slots.is_flooded.hide(is_flooded(frame, port));
     let verdict = match map::interface::get(endpoint) {
         Some(interface) if interface.flags & INTERFACE_POLICY == 0 => Ok(PolicyVerdict::Pass),
         Some(interface) => {

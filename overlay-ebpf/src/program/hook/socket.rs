@@ -83,7 +83,7 @@ fn find_client(sock: &Sock) -> Option<(&'static ReplyPath, Address)> {
         },
         container: ReplyKey::of_namespace(sock.namespace()),
     };
-    let (path, _) = search.find()?;
+    let path = search.find()?;
     Some((path, search.key.source))
 }
 

@@ -27,7 +27,7 @@ use crate::{
     map::{
         self,
         flow::FlowEntry,
-        state::{Slot, barrier},
+        state::{Slot, barrier, opaque},
     },
     program::{
         TcFrame, conntrack,
@@ -57,14 +57,15 @@ pub(in crate::program) struct Search {
 }
 
 impl Search {
-    /// The endpoint at which the client of a published port has reached the container, and the reverse entry of that connection.
+    /// The endpoint at which the client of a published port has reached the container. The key is then that of the reverse entry.
+    // The verifier checks each round of the loop on its own, so the rounds do as little as they can.
     #[inline(always)]
-    pub(in crate::program) fn find(&mut self) -> Option<(&'static ReplyPath, FlowEntry)> {
+    pub(in crate::program) fn find(&mut self) -> Option<&'static ReplyPath> {
         for position in 0..REPLY_PATHS {
             self.container.position = position;
             let path = map::reply::path(&self.container)?;
-            if let Some(entry) = lookup_at(path, &mut self.key) {
-                return Some((path, entry));
+            if move_to_path(path, &mut self.key) && has_client(&self.key) {
+                return Some(path);
             }
         }
         None
@@ -72,25 +73,38 @@ impl Search {
 }
 
 #[inline(never)]
-fn lookup_at(path: &ReplyPath, key: &mut FlowKey) -> Option<FlowEntry> {
-    move_to(map::interface::get(path.ifindex)?, key);
-    reply::entry(key)
+fn move_to_path(path: &ReplyPath, key: &mut FlowKey) -> bool {
+    let interface = map::interface::get(path.ifindex);
+    interface.map(|interface| move_to(interface, key)).is_some()
 }
 
-/// Makes `key` that of a packet from an endpoint's own address.
+#[inline(never)]
+fn has_client(key: &FlowKey) -> bool {
+    reply::entry(key).is_some()
+}
+
+/// Makes `key` that of a packet from an endpoint's own address. It does not branch on the family, which would double the verifier's work.
 #[inline(always)]
 fn move_to(interface: &Interface, key: &mut FlowKey) {
-    copy(own_address(interface, key), &mut key.source);
-    key.scope = FlowKey::scope(interface.vni, (key.scope >> 24) as u8);
+    let ipv6 = ipv6_mask(&key.destination);
+    let own = |word: usize| interface.ipv6.words[word] & ipv6 | interface.ipv4.words[word] & !ipv6;
+    key.source.words = [own(0), own(1)];
+    key.scope = in_network(interface, key);
 }
 
+/// The scope that `key` has in an endpoint's network.
 #[inline(always)]
-fn own_address<'a>(interface: &'a Interface, key: &FlowKey) -> &'a Address {
-    if key.destination.is_v4() {
-        &interface.ipv4
-    } else {
-        &interface.ipv6
-    }
+fn in_network(interface: &Interface, key: &FlowKey) -> u32 {
+    FlowKey::scope(interface.vni, (key.scope >> 24) as u8)
+}
+
+/// All ones for an IPv6 address, and 0 for an IPv4 address.
+#[inline(always)]
+fn ipv6_mask(address: &Address) -> u64 {
+    let [high, low] = address.words;
+    let prefix = low & u64::from_ne_bytes([255, 255, 255, 255, 0, 0, 0, 0]);
+    let difference = opaque(high | prefix ^ Address::from_v4([0; 4]).words[1]);
+    opaque(opaque(difference | difference.wrapping_neg()) >> 63).wrapping_neg()
 }
 
 /// Handles a packet that a container has sent to Docker's bridge like a reply at its endpoint, if it is one. Returns the host end of
@@ -105,6 +119,10 @@ pub(in crate::program) fn from_bridged(
         return Ok(0);
     };
     copy(&parsed.key, &mut search.key);
+    if parsed.icmp == Icmp::Error && !read_quote(frame, parsed, &mut slots.nat, &mut search.key) {
+        return Ok(0);
+    }
+    barrier();
     let mut found = None;
     for position in 0..REPLY_PATHS {
         search.container.position = position;
@@ -112,7 +130,7 @@ pub(in crate::program) fn from_bridged(
             break;
         };
         if let Some(interface) = map::interface::get(path.ifindex)
-            && is_reply(frame, interface, &search.key, parsed, &mut slots.nat)?
+            && is_reply(interface, &mut search.key, parsed)?
         {
             found = Some((path.ifindex, interface));
             break;
@@ -145,33 +163,50 @@ fn begin<'a>(
     Some((search, parse::packet(frame, 0, parsed).ok()?))
 }
 
-/// Makes `parsed` a packet of this endpoint, and returns whether it is a reply there. `sent` is the key with which it was sent.
+/// Makes `key` that of a reply to the packet that an ICMP error quotes. False if the error does not go to that packet's sender.
+#[inline(never)]
+fn read_quote(frame: &TcFrame, error: &Parsed, slots: &mut nat::Slots, key: &mut FlowKey) -> bool {
+    barrier();
+    let Some(quote) = parse::quote(frame, &error.transport, &mut slots.quote) else {
+        return false;
+    };
+    *key = quote.opposite_key(0);
+    is_same(&error.key.destination, &key.destination)
+}
+
+/// Makes `parsed` a packet of this endpoint, and returns whether it is a reply there. `sent` is the key with which it was sent, or
+/// that from [`read_quote`].
 #[inline(never)]
 fn is_reply(
-    frame: &TcFrame,
     interface: &Interface,
-    sent: &FlowKey,
+    sent: &mut FlowKey,
     parsed: &mut Parsed,
-    slots: &mut nat::Slots,
 ) -> Result<bool, Reason> {
     barrier();
-    // TCP always replies from the address that its client has reached.
-    if parsed.transport.protocol == PROTOCOL_TCP
-        && !is_same(&sent.source, own_address(interface, sent))
+    move_to(interface, &mut parsed.key);
+    let is_error = parsed.icmp == Icmp::Error;
+    // TCP always replies from the address that its client has reached, and an error quotes that address.
+    if (is_error || parsed.transport.protocol == PROTOCOL_TCP)
+        && !is_same(&sent.source, &parsed.key.source)
     {
         return Ok(false);
     }
-    move_to(interface, &mut parsed.key);
+    barrier();
     if parsed.icmp == Icmp::Error {
-        let quote = parse::quote(frame, &parsed.transport, &mut slots.quote);
-        let translation = slots.translation.zeroed();
-        return Ok(quote.is_some_and(|quote| reply::lookup_quoted(parsed, quote, translation)));
+        sent.scope = in_network(interface, sent);
+        return Ok(has_client(sent));
     }
+    track_fragment(parsed)?;
+    Ok(!parsed.lacks_ports && has_client(&parsed.key))
+}
+
+#[inline(never)]
+fn track_fragment(parsed: &mut Parsed) -> Result<(), Reason> {
     if parsed.transport.fragment == FragmentKind::Later {
         parsed.lookup_ports();
     }
-    fragments::track_reply(parsed)?;
-    Ok(!parsed.lacks_ports && reply::entry(&parsed.key).is_some())
+    barrier();
+    fragments::track_reply(parsed)
 }
 
 /// The host keeps the source port of a datagram, and the direct path would take the answers for those of a client.
@@ -197,7 +232,9 @@ pub(in crate::program) fn to_bridged(frame: &TcFrame, slots: &mut Slots) {
         return;
     }
     turn(&parsed.key, &mut search.key);
-    if let Some((_, entry)) = search.find() {
+    if search.find().is_some()
+        && let Some(entry) = reply::entry(&search.key)
+    {
         turn_to_request(entry, &search.key, &mut parsed.key);
         conntrack::remove(entry, &search.key);
         map::cache::invalidate_flow(&search.key);
