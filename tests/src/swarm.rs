@@ -353,7 +353,12 @@ impl Drop for Swarm {
             return;
         }
         for host in &self.hosts {
-            for question in [&["status"][..], &["node", "ls"], &["network", "ls"]] {
+            for question in [
+                &["status"][..],
+                &["stats"],
+                &["node", "ls"],
+                &["network", "ls"],
+            ] {
                 let output = host.overlay(question);
                 let output = output.unwrap_or_else(|error| format!("{error:#}"));
                 let what = question.join(" ");
