@@ -174,14 +174,6 @@ fn with_balance_local_a_node_uses_its_own_tasks_while_it_has_any() {
 fn keep_clients(swarm: &Swarm) -> [UdpTask; 3] {
     let service = web(swarm, "--drain=0s");
     let tasks = [(0, "a1"), (1, "b1"), (2, "c1")].map(|(place, name)| task(swarm, place, name));
-    // These flows keep their tasks, so later ones must not get their ports.
-    let use_ports = |range| {
-        let set = swarm[OUTSIDE]
-            .namespace()
-            .sysctl("net.ipv4.ip_local_port_range", range);
-        set.expect("a range of ports");
-    };
-    use_ports("10000 29999");
     for host in &swarm.hosts()[..OUTSIDE] {
         await_tasks(
             swarm[OUTSIDE].namespace(),
@@ -189,7 +181,6 @@ fn keep_clients(swarm: &Swarm) -> [UdpTask; 3] {
             &["a1", "b1", "c1"],
         );
     }
-    use_ports("30000 59999");
     service.update(&["--balance=client"]).expect("an update");
     await_explained(swarm, "each client address stays with one task");
     tasks

@@ -17,7 +17,7 @@ use anyhow::{Context as _, Result, anyhow};
 
 use crate::{Namespace, interrupt};
 
-/// How often a client asks for a port before it takes one that it has used. Some tests leave it only a few.
+/// How often a client asks for a port before it takes one that it has used. A long load can use up all ports.
 const PORT_DRAWS: u32 = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
