@@ -99,7 +99,7 @@ fn track(parsed: &Parsed, translation: &mut Translation) -> bool {
 
 /// Loads the translation for a task's ICMP error about a client's packet. False for other errors.
 #[inline(never)]
-pub(super) fn lookup_quoted(error: &Parsed, quote: &Quote, translation: &mut Translation) -> bool {
+fn lookup_quoted(error: &Parsed, quote: &Quote, translation: &mut Translation) -> bool {
     let key = quote.opposite_key(error.key.vni());
     is_same(&error.key.source, &key.source)
         && is_same(&error.key.destination, &key.destination)
