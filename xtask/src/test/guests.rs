@@ -281,7 +281,7 @@ pub(super) fn cards(kernel: &str, filter: Option<&str>) -> Result<Vec<Guest>> {
     Ok(guests)
 }
 
-/// Tests of the upgrade of encrypted networks. Each takes seven minutes of CPU time, so the gate only has that with the default settings.
+/// Tests of the upgrade of encrypted networks. Each is slow, so the gate only has that with the default settings.
 pub(super) fn upgrade(settings: &Settings<'_>) -> Result<Vec<Guest>> {
     let mut machine = Machine::new(WITH_ESP, TIMEOUT_BESIDE_OTHERS, built("upgrade")?);
     machine.count_instructions();
