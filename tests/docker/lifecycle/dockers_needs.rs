@@ -150,3 +150,25 @@ fn a_worker_can_leave_while_its_tasks_wait_for_an_invitation() {
 
     scene.sh(B, "docker swarm leave");
 }
+
+/// Before 29.1, dockerd crashes if it deletes a service's old task at the moment when the service is removed.
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn docker_deletes_no_task_of_an_invitation_before_the_agent_removes_it() {
+    let scene = Scene::installed(&NAMES[..=B]);
+    let rule = "INPUT ! --in-interface lo --protocol tcp --dport 2378 --jump REJECT";
+    scene.sh(A, &format!(
+        "docker swarm init --task-history-limit 1 --advertise-addr {}; {NETWORK}; iptables --insert {rule}",
+        scene.0.address(A)
+    ));
+    scene.join_docker(B, A);
+    let tasks =
+        "docker service ps --quiet $(docker service ls --quiet --filter name=overlay-ebpf-join)";
+
+    scene.await_success(A, &format!("test $({tasks} | wc --lines) -ge 8"));
+    scene.await_success(A, "(overlay doctor || true) | grep 'could not join'");
+
+    scene.sh(A, &format!("iptables --delete {rule}"));
+    scene.await_nodes(A, "a:Active:Leader b:Active:");
+    scene.await_absence(A, "docker network ls", "overlay-ebpf-join");
+}

@@ -144,6 +144,8 @@ pub struct EngineService {
 pub struct EngineTask {
     pub id: String,
     pub service: String,
+    /// When it was created, nanoseconds since 1970; 0 if Docker does not say.
+    pub created_ns: i128,
     /// Empty until it is scheduled.
     pub node: String,
     pub is_running: bool,

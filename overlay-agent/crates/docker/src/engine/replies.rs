@@ -441,6 +441,7 @@ objects! {
         "ID" => id: String,
         "ServiceID" => service: String,
         "NodeID" => node: String,
+        created_at: String,
         status: TaskStatus,
         networks_attachments: Vec<NetworkAttachment>,
     }
@@ -461,6 +462,7 @@ pub(super) fn task(found: TaskReply) -> EngineTask {
         addresses,
         id: found.id,
         service: found.service,
+        created_ns: time_ns(&found.created_at),
         node: found.node,
         is_running: found.status.state == "running",
         is_new: found.status.state == "new",

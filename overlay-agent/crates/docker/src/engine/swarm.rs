@@ -13,6 +13,13 @@ use super::{
 /// The identifier of an image that cannot exist. Docker asks no registry for an image that is named so.
 const NO_IMAGE: &str = "sha256:0000000000000000000000000000000000000000000000000000000000000000";
 
+/// How often Docker restarts the task of an empty service, which takes at least a second each time.
+///
+/// With such a limit, Docker keeps all ended tasks of a service. Without one, it deletes an old task after each restart, and
+/// if that coincides with the removal of the service, the leader's dockerd crashes. Docker 29.1 has the missing check:
+/// <https://github.com/moby/moby/blob/docker-v29.1.0/vendor/github.com/moby/swarmkit/v2/manager/orchestrator/service.go>
+const RESTARTS: u32 = 180;
+
 /// A config must have content: "overlay", in base64.
 const CONFIG_DATA: &str = "b3ZlcmxheQ==";
 
@@ -74,7 +81,8 @@ impl Engine {
         Ok(self.list(&path, replies::task).await?.objects)
     }
 
-    /// Creates a service that runs nothing, but makes one node call the driver of a network, every second.
+    /// Creates a service that runs nothing, but makes one node call the driver of a network, every second for at least
+    /// three minutes.
     pub async fn create_empty_service(
         &self,
         name: &str,
@@ -86,7 +94,7 @@ impl Engine {
             "TaskTemplate": {
                 "ContainerSpec": {"Image": NO_IMAGE},
                 "Placement": {"Constraints": [format!("node.id=={node}")]},
-                "RestartPolicy": {"Condition": "any", "Delay": 1_000_000_000},
+                "RestartPolicy": {"Condition": "any", "Delay": 1_000_000_000, "MaxAttempts": RESTARTS},
                 "Networks": [{"Target": network}],
             },
             "EndpointSpec": {"Mode": "dnsrr"},

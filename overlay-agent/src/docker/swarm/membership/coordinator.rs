@@ -32,6 +32,9 @@ use crate::{clock::unix_time, member::Access, problems::Problem};
 /// After this time, invitations are made anew, with the managers' present addresses.
 const INVITATION_TIME: Duration = Duration::from_mins(2);
 
+/// How many of an invitation's latest tasks count. Earlier ones may name a former secret, or a failure that is over.
+const ANSWERS: usize = 5;
+
 /// How long the agent of a running node may be silent until the node is invited again. It may have lost its files.
 const SILENCE: Duration = Duration::from_secs(10);
 
@@ -221,8 +224,9 @@ impl Coordinator<'_> {
         };
         let mut tasks = self.engine.tasks_of(&service.id).await?;
         tasks.retain(|task| task.node == node.id && !task.error.is_empty());
+        tasks.sort_unstable_by_key(|task| task.created_ns);
         let (mut answers, mut secrets, mut failed) = (Vec::new(), Vec::new(), None);
-        for task in &tasks {
+        for task in &tasks[tasks.len().saturating_sub(ANSWERS)..] {
             match Answer::read(&task.error) {
                 Some(Answer::Joined(id)) => answers.push(id),
                 Some(Answer::Asks(secret)) => secrets.push(secret),
