@@ -12,7 +12,10 @@ use overlay_api::types::Check;
 use overlay_dns::{NetnsFile, ResolvConf, is_dns_name};
 
 use super::{fail, ok, some_of, warn};
-use crate::{shared::Shared, upkeep::dns};
+use crate::{
+    shared::{DockersNames, Shared},
+    upkeep::dns,
+};
 
 /// Timeout for all resolvers together.
 const TIMEOUT: Duration = Duration::from_millis(800);
@@ -65,8 +68,8 @@ pub(super) fn server(shared: &Shared) -> Check {
 
 fn missing_in_docker(shared: &Shared) -> Option<String> {
     let (zone, in_docker) = (shared.names.zone(), shared.names.in_docker.borrow().clone());
-    let incomplete =
-        (zone.view().networks.iter()).filter(|(vni, _)| in_docker.get(vni) == Some(&false));
+    let incomplete = (zone.view().networks.iter())
+        .filter(|(vni, _)| in_docker.get(vni) == Some(&DockersNames::Incomplete));
     let networks: Vec<String> = incomplete.map(|(_, it)| it.network.name.clone()).collect();
     (!networks.is_empty()).then(|| {
         format!(

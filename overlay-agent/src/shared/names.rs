@@ -35,12 +35,22 @@ pub(crate) struct Names {
     pub(crate) has_loopback: AtomicBool,
     /// The cookies of the namespaces in which it does.
     pub(crate) on_loopback: Mutex<BTreeSet<u64>>,
-    /// Under Docker Swarm, whether Docker's resolver has all names of a network. Networks are missing until they were compared.
-    pub(crate) in_docker: watch::Sender<BTreeMap<Vni, bool>>,
+    /// Under Docker Swarm, how well Docker's resolver would answer for each network. Networks are missing until they were compared.
+    pub(crate) in_docker: watch::Sender<BTreeMap<Vni, DockersNames>>,
     /// The networks that have a network policy, or a service with one.
     pub(crate) with_policies: watch::Sender<BTreeSet<Vni>>,
     /// Since when the queries of endpoints are held, by their identifiers.
     held: Mutex<BTreeMap<String, Instant>>,
+}
+
+/// What Docker's resolver has of a network's names.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum DockersNames {
+    /// It has all, and each stands for one service or container.
+    Unique,
+    /// It has all, but some stand for several. Unlike the agent, it does not choose among those by network policies.
+    Shared,
+    Incomplete,
 }
 
 #[derive(Clone, Debug, Default)]

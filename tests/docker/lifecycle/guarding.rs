@@ -3,6 +3,7 @@
 use crate::{
     A, CLIENT, NAMES, SERVICE, Scene,
     absent_agent::{NO_WATCHDOG, SIGNAL},
+    names::STORED,
 };
 
 /// Runs a command in the task of a service.
@@ -27,14 +28,21 @@ fn a_restart_hands_out_no_other_stacks_name(scene: &Scene) {
         A,
         "docker network create --driver overlay-ebpf:latest --opt allow-from=stack shared",
     );
-    for stack in ["shop", "blog"] {
+    let deploy = |stack| {
         scene.sh(A, &format!(
             "echo '{{services: {{db: {{image: \"box:1\", networks: [shared]}}}}, networks: {{shared: {{external: true}}}}}}' |
             docker stack deploy --detach --resolve-image never --compose-file - {stack}"
         ));
-    }
-    let shop = inside("shop_db");
+    };
+    let (shop, before) = (inside("shop_db"), scene.sh(A, STORED));
+    deploy("shop");
+    scene.await_success(A, &format!("{shop} getent hosts shop_db"));
+    // While no name has two owners, no query has to wait for a restart.
+    assert_eq!(scene.sh(A, &format!("sleep 3; {STORED}")), before);
+    deploy("blog");
     scene.await_success(A, &format!("{shop} getent hosts shop_db blog_db"));
+    // Each of the two tasks has two sockets.
+    scene.await_success(A, &format!("test $({STORED}) = $(({before} + 4))"));
     let own = scene.sh(A, &format!("{shop} dig +short shop_db"));
 
     let answers = scene.sh(A, &format!(

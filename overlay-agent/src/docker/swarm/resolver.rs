@@ -17,7 +17,12 @@ use overlay_model::{Claim, ClusterView, NodeId, SHORT_ID, TaskState, Vni, chain,
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 
-use crate::{agent::Agent, docker::waiting::changed, member::known_claims, shared::Shared};
+use crate::{
+    agent::Agent,
+    docker::waiting::changed,
+    member::known_claims,
+    shared::{DockersNames, Shared},
+};
 
 /// The time from a change to the comparison, in which Docker's gossip catches up with ours.
 const DELAY: Duration = Duration::from_secs(1);
@@ -131,7 +136,14 @@ async fn follow(agent: &Agent, engine: &Engine, shared: &Shared) -> Infallible {
                     .or_insert(before.remove(&vni).unwrap_or_default());
                 has_all = known.has_all(&nodes, &view, engine, id).await;
             }
-            verdicts.insert(vni, has_all);
+            let verdict = if !has_all {
+                DockersNames::Incomplete
+            } else if shared.names.zone().has_shared_names(vni) {
+                DockersNames::Shared
+            } else {
+                DockersNames::Unique
+            };
+            verdicts.insert(vni, verdict);
         }
         (shared.names.in_docker).send_if_modified(|all| mem::replace(all, verdicts) != *all);
         let change = changed(Some(&mut zone));

@@ -3,13 +3,13 @@
 use std::{fs, net::SocketAddr};
 
 use overlay_datapath::bpf::{DnsWantedEvents, await_dns_server, is_dns_server_awaited};
-use overlay_kernel::netlink::{Namespace, SocketDiagnosis};
+use overlay_kernel::netlink::{Namespace, SocketDiagnosis, Transport};
 use overlay_model::{NamespaceId, chain};
 use tracing::{debug, warn};
 
 use crate::{
     host_network::{descriptors, docker_bridges, socket_lists},
-    shared::Shared,
+    shared::{DockersNames, Shared},
 };
 
 /// How long a restart may take without a store, seconds. glibc repeats a query after this time.
@@ -18,6 +18,7 @@ const RESTART_TIME_S: u32 = 5;
 /// Whether a container's queries must wait, because Docker's resolver would give wrong answers; `None` if that is not known yet.
 pub(super) fn must_wait(shared: &Shared, namespace: NamespaceId) -> Option<bool> {
     let (directory, mut verdict) = (shared.directory(), Some(false));
+    let has_several_networks = directory.all_of_namespace(namespace).count() > 1;
     for endpoint in directory.all_of_namespace(namespace) {
         let order = &endpoint.search_order;
         // Docker's resolver searches networks with a gateway first. Ours have one, and those of its own driver do not.
@@ -25,16 +26,17 @@ pub(super) fn must_wait(shared: &Shared, namespace: NamespaceId) -> Option<bool>
             .foreign
             .iter()
             .any(|(position, _)| *position < order.position);
-        // It also ignores network policies, and would name addresses that refuse the container.
+        // It also ignores network policies. That matters where a name has several owners, on one network or on several.
         let has_policy = !endpoint.policy.rules.is_empty()
             || shared.names.with_policies.borrow().contains(&endpoint.vni);
         let is_known = shared.settings.docker.is_for_swarm && endpoint.is_dockers;
-        if !is_known || has_other_order || has_policy {
+        if !is_known || has_other_order || has_policy && has_several_networks {
             return Some(true);
         }
         match shared.names.in_docker.borrow().get(&endpoint.vni) {
-            Some(true) => {}
-            Some(false) => return Some(true),
+            Some(DockersNames::Incomplete) => return Some(true),
+            Some(DockersNames::Shared) if has_policy => return Some(true),
+            Some(DockersNames::Shared | DockersNames::Unique) => {}
             None => verdict = None,
         }
     }
@@ -83,12 +85,27 @@ pub(super) fn may_have_clients(servers: u32) -> bool {
     socket_lists::count_udp().is_none_or(|count| count > servers)
 }
 
+/// Whether the server's sockets in the calling thread's namespace have outlived the agent. Docker's resolver may draw their port
+/// for one protocol, but hardly for both.
+fn has_stored_sockets() -> bool {
+    SocketDiagnosis::open().is_ok_and(|mut diagnosis| {
+        [Transport::Tcp, Transport::Udp]
+            .into_iter()
+            .all(|transport| {
+                matches!(
+                    diagnosis.has_server(transport, DnsWantedEvents::SERVER),
+                    Ok(true)
+                )
+            })
+    })
+}
+
 /// Leaves the clients of an agent that has ended to Docker's resolver.
 ///
 /// This must not take long. glibc repeats an unanswered query after 5 s on the same socket, and gives up if that is refused.
 pub(crate) fn release_clients() {
     let release = || {
-        if !may_have_clients(1) {
+        if !may_have_clients(1) || has_stored_sockets() && !may_have_clients(2) {
             return;
         }
         let list = ["udp", "udp6"].map(socket_lists::read).concat();

@@ -214,6 +214,11 @@ impl Zone {
         facts.is_some_and(|facts| facts.is_internal)
     }
 
+    /// Whether a name of a network stands for several services or containers, like the `db` of two stacks. It visits all names.
+    pub fn has_shared_names(&self, vni: Vni) -> bool {
+        self.names(vni).is_some_and(NetworkNames::has_shared_names)
+    }
+
     /// The names of a network; `None` if there is no such network.
     pub(crate) fn names(&self, vni: Vni) -> Option<&NetworkNames> {
         let names = self.networks.get(&vni)?;

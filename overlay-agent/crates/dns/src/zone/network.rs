@@ -54,6 +54,14 @@ impl Slot {
     }
 }
 
+/// What a name stands for.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Owner<'a> {
+    Service(ServiceId),
+    /// An endpoint that is no task, by its identifier.
+    Endpoint(&'a str),
+}
+
 /// The names and addresses of one network.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NetworkNames {
@@ -312,6 +320,23 @@ impl NetworkNames {
             Some(first) => holders.all(|other| other.id == first.id),
             None => true,
         }
+    }
+
+    /// Whether any name stands for several services or containers. A service and its tasks count as one.
+    pub(super) fn has_shared_names(&self) -> bool {
+        let is_shared = |name: &Arc<str>| {
+            let services = self.services.get(name).into_iter().flatten();
+            let addresses = self.names.get(name).into_iter().flatten();
+            let endpoints = addresses.filter_map(|address| self.endpoint(*address));
+            let mut owners =
+                (services.map(|it| Owner::Service(it.id))).chain(endpoints.map(|it| {
+                    it.task
+                        .map_or(Owner::Endpoint(&it.id), |task| Owner::Service(task.service))
+                }));
+            let first = owners.next();
+            owners.any(|other| Some(other) != first)
+        };
+        self.services.keys().chain(self.names.keys()).any(is_shared)
     }
 
     /// Whether an address belongs to a subnet of this network.

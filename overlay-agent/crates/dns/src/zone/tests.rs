@@ -36,6 +36,36 @@ fn endpoints_with_one_name_are_found_all() {
 }
 
 #[test]
+fn a_name_is_shared_if_it_has_several_owners() {
+    let with_alias = |alias: &str, claim: Claim| Claim {
+        aliases: vec![alias.to_owned()],
+        ..claim
+    };
+    let mut unique = zone();
+    assert!(unique.has_shared_names(vni(BLUE)));
+    assert!(!unique.has_shared_names(vni(RED)));
+    unique.set_endpoint(place(BLUE, "10.1.0.4"), Origin::Remote, None);
+    for (name, address) in [("web.8", "10.1.0.18"), ("web.9", "10.1.0.19")] {
+        let claim = with_alias("web", claim(BLUE, name, address));
+        put(&mut unique, &task(claim, 1, TaskState::Running));
+    }
+    assert!(!unique.has_shared_names(vni(BLUE)));
+
+    for alias in ["cache", "idle", "db.1"] {
+        let mut zone = unique.clone();
+        put(
+            &mut zone,
+            &with_alias(alias, claim(BLUE, "new", "10.1.0.9")),
+        );
+        assert!(zone.has_shared_names(vni(BLUE)), "{alias}");
+    }
+    let mut zone = Zone::default();
+    let twins = [1, 2].map(|number| service(number, "db", &[(BLUE, &[])]));
+    zone.set_view(&view(twins.into()));
+    assert!(zone.has_shared_names(vni(BLUE)));
+}
+
+#[test]
 fn a_service_is_its_virtual_addresses_and_its_tasks_are_those_that_take_flows() {
     let zone = zone();
 

@@ -126,22 +126,7 @@ impl SocketDiagnosis {
 
     /// Whether a TCP connection with these ends is open.
     pub fn is_open(&mut self, local: SocketAddr, peer: SocketAddr) -> Result<bool, Error> {
-        let mut id = [0; ID_LENGTH];
-        for (end, port, address) in [(local, 0, 4), (peer, 2, 20)] {
-            id[port..][..2].copy_from_slice(&end.port().to_be_bytes());
-            match end.ip() {
-                IpAddr::V4(ip) => id[address..][..4].copy_from_slice(&ip.octets()),
-                IpAddr::V6(ip) => id[address..][..16].copy_from_slice(&ip.octets()),
-            }
-        }
-        // `INET_DIAG_NOCOOKIE`.
-        id[COOKIE_AT..].fill(0xff);
-        let message = Message {
-            kind: LIST,
-            transport: Transport::Tcp,
-            family: if local.is_ipv4() { INET } else { INET6 },
-            id,
-        };
+        let message = Message::find(Transport::Tcp, local, peer);
         // The kernel may answer with a listener.
         let is_open = |payload: &[u8]| {
             Ok(payload
@@ -149,6 +134,22 @@ impl SocketDiagnosis {
                 .is_some_and(|state| STATES.wrapping_shr((*state).into()) & 1 != 0))
         };
         match self.socket.find(message, 0, is_open) {
+            Err(failure) if is_missing(&failure) => Ok(false),
+            found => Ok(found.map_err(|failure| failure.during("find", "a socket"))? == Some(true)),
+        }
+    }
+
+    /// Whether a socket that is bound to exactly this address takes new clients. Unlike a list, this visits no other sockets.
+    pub fn has_server(&mut self, transport: Transport, address: SocketAddr) -> Result<bool, Error> {
+        let client = SocketAddr::new(address.ip(), 0);
+        let message = match transport {
+            Transport::Tcp => Message::find(transport, address, client),
+            Transport::Udp => Message::find(transport, client, address),
+        };
+        let is_there = |payload: &[u8]| {
+            Ok(decode(transport, payload)?.is_some_and(|it| it.conversation.local == address))
+        };
+        match self.socket.find(message, 0, is_there) {
             Err(failure) if is_missing(&failure) => Ok(false),
             found => Ok(found.map_err(|failure| failure.during("find", "a socket"))? == Some(true)),
         }
@@ -230,6 +231,28 @@ struct Message {
     transport: Transport,
     family: u8,
     id: [u8; ID_LENGTH],
+}
+
+impl Message {
+    /// Asks for one socket. The source is its own end for TCP, but its peer for UDP (`udp_dump_one` in the kernel).
+    fn find(transport: Transport, source: SocketAddr, destination: SocketAddr) -> Self {
+        let mut id = [0; ID_LENGTH];
+        for (end, port, address) in [(source, 0, 4), (destination, 2, 20)] {
+            id[port..][..2].copy_from_slice(&end.port().to_be_bytes());
+            match end.ip() {
+                IpAddr::V4(ip) => id[address..][..4].copy_from_slice(&ip.octets()),
+                IpAddr::V6(ip) => id[address..][..16].copy_from_slice(&ip.octets()),
+            }
+        }
+        // `INET_DIAG_NOCOOKIE`.
+        id[COOKIE_AT..].fill(0xff);
+        Self {
+            kind: LIST,
+            transport,
+            family: if source.is_ipv4() { INET } else { INET6 },
+            id,
+        }
+    }
 }
 
 impl NetlinkSerializable for Message {
@@ -392,6 +415,28 @@ mod tests {
         free.set_nonblocking(true).unwrap();
         let error = free.recv(&mut [0]).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::WouldBlock);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_server_is_found_by_its_protocol_and_exact_address() {
+        let namespace = up();
+        let [tcp, udp, any] = [1, 2, 3].map(|port| SocketAddr::from(([127, 0, 0, 11], port)));
+        let bind = || {
+            (
+                TcpListener::bind(tcp).unwrap(),
+                UdpSocket::bind(udp).unwrap(),
+                UdpSocket::bind(("0.0.0.0", any.port())).unwrap(),
+            )
+        };
+        let _sockets = namespace.run(bind).unwrap();
+        let mut diagnosis = SocketDiagnosis::open_in(&namespace).unwrap();
+
+        let mut found =
+            |transport| [tcp, udp, any].map(|it| diagnosis.has_server(transport, it).unwrap());
+
+        assert_eq!(found(Transport::Tcp), [true, false, false]);
+        assert_eq!(found(Transport::Udp), [false, true, false]);
     }
 
     #[test]
