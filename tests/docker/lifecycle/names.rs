@@ -9,8 +9,7 @@ const ASK_FROM_NAMESPACE: &str = "systemd-run --unit asker ip netns exec box sh 
     'while getent ahostsv4 tasks.far >/dev/null; do sleep 0.05; done'";
 
 /// The number of stored descriptors. Each socket keeps its namespace alive.
-pub(crate) const STORED: &str =
-    "systemctl show --property NFileDescriptorStore --value overlay-agent";
+const STORED: &str = "systemctl show --property NFileDescriptorStore --value overlay-agent";
 
 /// Restarts the agent as another init system would, while the task of `far` asks for a service.
 const RESTART_WITHOUT_STORE: &str = r"unit=/run/systemd/system/overlay-agent.service.d; mkdir -p $unit
