@@ -3,7 +3,7 @@
 use overlay_api::{advice::check_log, types::Check};
 use overlay_datapath::control::{Table, Underlay as _, XdpStatus, planner::overhead};
 use overlay_kernel::netlink::Socket;
-use overlay_model::{Encap, HostPolicy, Network, Node, UnderlayRoute, Xdp};
+use overlay_model::{ClusterNetwork, Encap, HostPolicy, Node, UnderlayRoute, Xdp};
 
 use super::{chain, fail, ok, some_of, warn};
 use crate::{
@@ -62,7 +62,11 @@ pub(super) fn address(shared: &Shared) -> Check {
                 "{this} is not assigned to any interface in this network namespace, so it cannot be used as a source \
                  address"
             ),
-            "assign it to an interface, or correct this node's data-path address",
+            if shared.settings.docker.is_for_swarm {
+                "bring up the interface or VPN that has it; a node of Docker Swarm waits for its address, and uses no other"
+            } else {
+                "assign it to an interface, or correct this node's data-path address"
+            },
         ),
         Err(error) => fail(NAME, error, check_log()),
     }
@@ -263,11 +267,12 @@ pub(super) fn mtus(shared: &Shared) -> Vec<Check> {
         .desired()
         .networks
         .iter()
-        .map(|known| mtu(shared, &known.network))
+        .map(|known| mtu(shared, known))
         .collect()
 }
 
-fn mtu(shared: &Shared, network: &Network) -> Check {
+fn mtu(shared: &Shared, known: &ClusterNetwork) -> Check {
+    let network = &known.network;
     let name = format!("mtu of {}", network.name);
     let summary = shared.summary();
     let mtu = summary.mtus.get(&network.vni).copied().unwrap_or_default();
@@ -279,12 +284,14 @@ fn mtu(shared: &Shared, network: &Network) -> Check {
     if let Some((fits, address)) = narrowest
         && mtu > fits
     {
+        // Docker's option names the MTU between the hosts.
+        let option = fits + known.docker_network().map_or(0, |_| overhead(*address));
         return warn(
             &name,
             format!(
                 "{mtu} bytes, but the path to {address} only allows {fits}: larger packets are rejected or fragmented"
             ),
-            format!("set the network's MTU to {fits}, or increase the underlay MTU"),
+            format!("set the network's MTU to {option}, or increase the underlay MTU"),
         );
     }
     let has_ipv6 = network.subnets.iter().any(|subnet| subnet.addr().is_ipv6());

@@ -77,6 +77,16 @@ pub(super) fn select(
     select_from(requested, settings, gossip_port, source, &local)
 }
 
+/// The same for addresses that the host has or is waiting for. It looks at no route, and expects no NAT.
+pub(super) fn select_untranslated(
+    requested: &Addresses,
+    settings: &SwarmSettings,
+    gossip_port: Option<u16>,
+) -> Result<NodeAddresses, ApiError> {
+    let local = local_addresses().map_err(|error| ApiError::internal(&error))?;
+    choose(requested, settings, gossip_port, None, &local)
+}
+
 /// Selects the addresses of a member again, by its configuration. `None`: the host has no route to any manager; it
 /// may not have its address yet.
 pub(super) fn select_again(
@@ -98,6 +108,21 @@ pub(super) fn source_to_managers(managers: &[SocketAddr]) -> Option<IpAddr> {
 }
 
 fn select_from(
+    requested: &Addresses,
+    settings: &SwarmSettings,
+    gossip_port: Option<u16>,
+    source: Option<IpAddr>,
+    local: &[LocalAddress],
+) -> Result<NodeAddresses, ApiError> {
+    let mut chosen = choose(requested, settings, gossip_port, source, local)?;
+    if local.iter().all(|local| local.address != chosen.data_path) {
+        let preferred = [Some(chosen.listen.ip()), source];
+        chosen.behind = Some(translated(chosen.data_path, preferred, local)?);
+    }
+    Ok(chosen)
+}
+
+fn choose(
     requested: &Addresses,
     settings: &SwarmSettings,
     gossip_port: Option<u16>,
@@ -129,12 +154,6 @@ fn select_from(
         (None, Some(configured)) => configured,
         (None, None) => advertise,
     };
-    let behind = if local.iter().any(|local| local.address == data_path) {
-        None
-    } else {
-        let preferred = [Some(listen.ip()), source];
-        Some(translated(data_path, preferred, local)?)
-    };
     let control = requested_advertise.and_then(|advertise| advertise.port);
     // `0.0.0.0` does not accept IPv6, while `::` accepts both families.
     let needs_ipv6 = listen.ip().is_unspecified() && advertise.is_ipv6();
@@ -148,7 +167,7 @@ fn select_from(
         control: SocketAddr::new(advertise, control.unwrap_or(listen.port())),
         gossip: SocketAddr::new(advertise, gossip_port.unwrap_or(settings.gossip_port)),
         data_path,
-        behind,
+        behind: None,
     })
 }
 

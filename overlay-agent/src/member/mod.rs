@@ -40,7 +40,7 @@ pub(crate) use claims::unannounced_aliases;
 use controller::SwarmEvent;
 pub use encryption::{HOLD_ESP_PORT, hold_esp_port};
 pub(crate) use handle::{AttachPermit, Handle};
-pub(crate) use lifecycle::{Lifecycle, Rebuild, Rebuilt};
+pub(crate) use lifecycle::{Lifecycle, Rebuild, Rebuilt, docker_addresses};
 pub(crate) use managers::refused;
 pub(crate) use plane::{Plane, Planes};
 pub(crate) use remote_claims::{all_claims, claims_in, known_claims};

@@ -84,7 +84,7 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     let problems = Arc::<Problems>::default();
     let docker_socket = docker::try_listen(&settings.docker, &problems);
     settings.docker.is_enabled |= docker_socket.is_some();
-    settings.docker.is_for_swarm |= plugin::is_enabled(&settings.data_dir);
+    settings.docker.is_for_swarm |= plugin::is_expected(&settings);
     if !(settings.docker.is_enabled && settings.docker.is_for_swarm) {
         boot::AWAITS_DOCKER.clear(&settings.run_dir)?;
     } else if !boot::has_data_plane() {

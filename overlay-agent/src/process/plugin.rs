@@ -8,8 +8,10 @@ use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use overlay_config::Settings;
-use overlay_docker::{DRIVER, is_our_driver};
+use overlay_docker::{DRIVER, is_our_driver, link};
+use overlay_model::chain;
 use serde_json::{Value, json};
+use tracing::warn;
 
 use crate::{
     agent::docker::{
@@ -25,6 +27,23 @@ const UNIT: &str = "overlay-agent.service";
 
 pub(super) fn is_enabled(data_dir: &Path) -> bool {
     plugin_marker(data_dir).exists()
+}
+
+/// Whether the agent starts as the driver for Docker's swarm. The marker only says so before Docker has started the plugin, and
+/// is written again if it was lost.
+pub(super) fn is_expected(settings: &Settings) -> bool {
+    if is_enabled(&settings.data_dir) {
+        return true;
+    }
+    let docker = &settings.docker;
+    let is_running = docker.is_enabled && link::leads_to(&docker.driver).unwrap_or(false);
+    if is_running && let Err(error) = write_plugin_marker(&settings.data_dir) {
+        warn!(
+            error = chain(&error),
+            "could not note that Docker has the plugin"
+        );
+    }
+    is_running
 }
 
 /// Installs the plugin, in place of one with an agent inside. Does nothing that is done already. Reports each step.

@@ -44,7 +44,7 @@ pub fn note_failed_start(run_dir: &Path, error: &(dyn Error + 'static)) {
 
 /// Runs until an agent answers.
 pub fn stand_by(config: Option<&Path>, data_dir: PathBuf, run_dir: PathBuf) -> Result<()> {
-    // Docker keeps the scope until it restarts.
+    // Docker keeps the scope until it restarts. Its plugin hears `global` whatever these files say.
     let is_for_swarm = super::plugin::is_enabled(&data_dir)
         || Settings::load(config, data_dir.clone(), run_dir.clone())
             .is_ok_and(|it| it.docker.is_for_swarm);

@@ -11,6 +11,7 @@ mod apps;
 mod dense;
 mod deployments;
 mod dns_rules;
+mod dockers_facts;
 mod dockers_needs;
 mod documents;
 mod gateway;

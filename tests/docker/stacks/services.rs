@@ -48,7 +48,7 @@ pub(crate) fn every_node_answers(scene: &Scene) -> Result<()> {
         let name = NODES[place];
         let ask = |url: &str| format!("curl --silent --show-error --max-time 10 {url}");
         let links = hosts.sh(place, &format!("docker exec {task} ip link"))?;
-        ensure!(links.contains("mtu 1300"), "{links}");
+        ensure!(links.contains("mtu 1250"), "{links}");
         let inside = format!("docker exec {task} {}", ask("http://site"));
         expect_answers(&format!("the virtual address on {name}"), &all, || {
             hosts.sh(place, &inside)

@@ -31,6 +31,8 @@ const HOST: &str = "/proc/1/root";
 pub struct SwarmOptions {
     pub listen: Option<SocketAddr>,
     pub data_path: Option<IpAddr>,
+    /// The host's own address, as `init` has found it. Behind NAT, it is not the advertised one.
+    pub local: Option<IpAddr>,
 }
 
 /// This host's node ID, also while the swarm is locked. `None` outside a swarm, or if it cannot be read.
@@ -47,6 +49,7 @@ pub fn swarm_options(root: &Path) -> io::Result<SwarmOptions> {
     Ok(SwarmOptions {
         listen: text("ListenAddr").parse().ok(),
         data_path: text("DataPathAddr").parse().ok(),
+        local: text("LocalAddr").parse().ok(),
     })
 }
 
@@ -78,9 +81,12 @@ fn store_key_in(file: &[u8], unlock_key: &str) -> Option<Zeroizing<Vec<u8>>> {
 }
 
 fn read(root: &Path, name: &str) -> io::Result<Vec<u8>> {
-    let path = root.join(name);
-    let on_host = Path::new(HOST).join(path.strip_prefix("/").unwrap_or(&path));
-    fs::read(&path).or_else(|error| fs::read(on_host).or(Err(error)))
+    read_on_host(&root.join(name))
+}
+
+pub(crate) fn read_on_host(path: &Path) -> io::Result<Vec<u8>> {
+    let on_host = Path::new(HOST).join(path.strip_prefix("/").unwrap_or(path));
+    fs::read(path).or_else(|error| fs::read(on_host).or(Err(error)))
 }
 
 #[cfg(test)]

@@ -3,8 +3,10 @@
 //! [`plugin`] serves Docker's calls; [`engine`] calls Docker. The agent, not this crate, manages networks and
 //! addresses.
 
+pub mod defaults;
 pub mod engine;
 pub mod files;
+pub mod link;
 pub mod message;
 pub mod plugin;
 

@@ -33,7 +33,7 @@ use super::message::{
     Address, AllocateNetwork, CreateEndpoint, CreateNetwork, Created, DeleteNetwork, EndpointCall,
     Join, Joined, Pool, ProgramExternalConnectivity, ReleaseAddress, RequestAddress, RequestPool,
 };
-use crate::engine::exchange;
+use crate::{engine::exchange, link};
 
 /// The name that the address driver gives its addresses, by which the network driver recognises them.
 pub const ADDRESS_SPACE: &str = "overlay";
@@ -41,7 +41,7 @@ pub const ADDRESS_SPACE: &str = "overlay";
 /// Which networks a driver is for.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Scope {
-    /// Networks that Docker has on one host.
+    /// Networks that Docker has on one host. Docker never hears of this scope while the managed plugin runs.
     #[default]
     Local,
     /// Networks of Docker's swarm. Only a managed plugin can be a driver for them.
@@ -134,7 +134,8 @@ pub async fn serve<D: Driver>(
     scope: Scope,
     cancel: CancellationToken,
 ) -> io::Result<()> {
-    axum::serve(listener, router(driver, scope))
+    let router = router(driver, facts(&listener, scope));
+    axum::serve(listener, router)
         .with_graceful_shutdown(cancel.cancelled_owned())
         .await
 }
@@ -173,7 +174,8 @@ pub async fn refuse(
         }
         answer(&confirmation(uri.path(), &body).unwrap_or_else(|| refusal(&reason())))
     };
-    axum::serve(listener, facts(scope).fallback(reply))
+    let router = facts(&listener, scope).fallback(reply);
+    axum::serve(listener, router)
         .with_graceful_shutdown(cancel.cancelled_owned())
         .await
 }
@@ -208,8 +210,9 @@ pub async fn postpone(
         caught_up.cancelled().await;
         answer(&repeat(&driver, &uri, &body).await)
     };
-    let serving = axum::serve(listener, facts(scope).fallback(reply))
-        .with_graceful_shutdown(returned.clone().cancelled_owned());
+    let router = facts(&listener, scope).fallback(reply);
+    let serving =
+        axum::serve(listener, router).with_graceful_shutdown(returned.clone().cancelled_owned());
     let catching_up = async {
         returned.cancelled().await;
         confirmed.close();
@@ -252,23 +255,33 @@ fn confirmation(path: &str, body: &[u8]) -> Option<Value> {
     }
 }
 
-fn capabilities(scope: Scope) -> Value {
-    let scope = match scope {
-        Scope::Local => "local",
-        Scope::Swarm => "global",
+/// If a manager hears `local` from the plugin even once, it erases the subnets of all the driver's networks. So that answer needs
+/// proof that the question has not come through the plugin.
+fn capabilities(scope: Scope, socket: Option<&Path>) -> Value {
+    let scope = match (scope, socket.map_or(Ok(false), link::leads_to)) {
+        (Scope::Swarm, _) | (Scope::Local, Ok(true)) => "global",
+        (Scope::Local, Ok(false)) => "local",
+        (Scope::Local, Err(error)) => {
+            return refusal(&format!("could not list Docker's running plugins: {error}"));
+        }
     };
     // With global connectivity, Docker gossips the names of our networks, so its resolver can answer while the agent is down.
     json!({"Scope": scope, "ConnectivityScope": scope})
 }
 
-/// The calls whose answers never change.
-fn facts<S: Clone + Send + Sync + 'static>(scope: Scope) -> Router<S> {
+/// The calls that need no driver.
+fn facts<S: Clone + Send + Sync + 'static>(listener: &UnixListener, scope: Scope) -> Router<S> {
+    let address = listener.local_addr().ok();
+    let socket = address.and_then(|it| it.as_pathname().map(Path::to_owned));
+    let router = Router::new().route(
+        "/NetworkDriver.GetCapabilities",
+        post(async move || answer(&capabilities(scope, socket.as_deref()))),
+    );
     let facts = [
         (
             "/Plugin.Activate",
             json!({"Implements": ["NetworkDriver", "IpamDriver"]}),
         ),
-        ("/NetworkDriver.GetCapabilities", capabilities(scope)),
         ("/NetworkDriver.DiscoverNew", json!({})),
         ("/NetworkDriver.DiscoverDelete", json!({})),
         (
@@ -281,11 +294,9 @@ fn facts<S: Clone + Send + Sync + 'static>(scope: Scope) -> Router<S> {
         ),
         ("/IpamDriver.ReleasePool", json!({})),
     ];
-    facts
-        .into_iter()
-        .fold(Router::new(), |router, (path, fact)| {
-            router.route(path, post(async move || answer(&fact)))
-        })
+    facts.into_iter().fold(router, |router, (path, fact)| {
+        router.route(path, post(async move || answer(&fact)))
+    })
 }
 
 /// Docker looks for the first key in answers of network drivers, for the second in those of address drivers.
@@ -293,8 +304,8 @@ fn refusal(reason: &str) -> Value {
     json!({ "Err": reason, "Error": reason })
 }
 
-fn router<D: Driver>(driver: Arc<D>, scope: Scope) -> Router {
-    Calls(facts(scope))
+fn router<D: Driver>(driver: Arc<D>, facts: Router<Arc<D>>) -> Router {
+    Calls(facts)
         .on("/IpamDriver.RequestPool", D::request_pool)
         .on("/IpamDriver.RequestAddress", D::request_address)
         .end("/IpamDriver.ReleaseAddress", D::release_address)

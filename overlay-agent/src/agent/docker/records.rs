@@ -118,7 +118,7 @@ pub(crate) struct Records {
     pub(crate) dns_rules: Mutex<BTreeMap<PathBuf, DnsRules>>,
 }
 
-/// The file whose presence gives the agent the scope `swarm`. The package's scripts know it, too.
+/// The file by which the agent expects the plugin before Docker runs. The package's scripts know it, too.
 pub(crate) fn plugin_marker(data_dir: &Path) -> PathBuf {
     data_dir.join("docker/plugin")
 }
@@ -218,6 +218,21 @@ impl<T: Clone + Serialize + DeserializeOwned> RecordSet<T> {
         let mut objects = overlay_files::lock(&self.objects);
         self.save(id, &object)?;
         objects.insert(id.to_owned(), object);
+        Ok(())
+    }
+
+    /// Changes an object, or `otherwise` if there is none. Nothing changes if it cannot be written.
+    pub(crate) fn update_or(
+        &self,
+        id: &str,
+        otherwise: T,
+        change: impl FnOnce(&mut T),
+    ) -> Result<(), RecordError> {
+        let mut objects = overlay_files::lock(&self.objects);
+        let mut changed = objects.get(id).cloned().unwrap_or(otherwise);
+        change(&mut changed);
+        self.save(id, &changed)?;
+        objects.insert(id.to_owned(), changed);
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use overlay_api::ApiError;
 use overlay_docker::{
     DRIVER,
     engine::{Engine, EngineError, EngineNetwork},
+    link,
     message::CreateNetwork,
     plugin::ADDRESS_SPACE,
 };
@@ -81,25 +82,25 @@ pub(super) async fn compare(driver: &DockerDriver, engine: &Engine) -> Infallibl
     }
 }
 
-/// Docker still has the plugin if the data directory was lost. The agent then ends, and systemd starts it in the other
-/// scope.
+/// Docker still has the plugin if the data directory was lost, and has been told the scope of its swarm. The agent then ends, and
+/// systemd starts it in that scope.
 async fn restart_for_plugin(driver: &DockerDriver, engine: &Engine) {
-    if !matches!(
-        engine.has_plugin(&format!("{DRIVER}:latest")).await,
-        Ok(true)
-    ) {
-        return;
-    }
-    match write_plugin_marker(&driver.agent.settings.data_dir) {
-        Ok(()) => {
-            info!("Docker has the plugin for its swarm; restarting as its driver");
-            driver.agent.cancel.cancel();
+    let settings = &driver.agent.settings;
+    // The next agent finds the link, too, so this works on a full disk.
+    if !link::leads_to(&settings.docker.driver).unwrap_or(false) {
+        let plugin = format!("{DRIVER}:latest");
+        if !matches!(engine.has_plugin(&plugin).await, Ok(true)) {
+            return;
         }
-        Err(error) => warn!(
-            error = chain(&error),
-            "could not note that Docker has the plugin"
-        ),
+        if let Err(error) = write_plugin_marker(&settings.data_dir) {
+            return warn!(
+                error = chain(&error),
+                "could not note that Docker has the plugin"
+            );
+        }
     }
+    info!("Docker has the plugin for its swarm; restarting as its driver");
+    driver.agent.cancel.cancel();
 }
 
 async fn compare_once(networks: &mut Networks<'_>) -> Result<(), EngineError> {

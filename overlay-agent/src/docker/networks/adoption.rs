@@ -4,7 +4,10 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use overlay_api::{ApiError, types::NetworkCreate};
-use overlay_cluster::state::{encrypted, encrypts_nevertheless, is_supported};
+use overlay_cluster::state::{
+    ENCRYPTED, MTU, encrypted, encrypts_nevertheless, is_supported, normalise,
+};
+use overlay_datapath::control::planner::{overhead, within_esp};
 use overlay_docker::engine::EngineNetwork;
 use overlay_model::{ClusterNetwork, policy::Direction, spelling, subnet::overlap};
 
@@ -74,10 +77,17 @@ pub(in crate::docker) fn conflict(
     known: &ClusterNetwork,
 ) -> Option<String> {
     let (name, difference) = (&known.network.name, difference(wanted, known)?);
-    Some(format!(
-        "the cluster already has a different network named {name}: {difference}; remove Docker's with `docker \
-         network rm {name}`, or the cluster's with `overlay network rm {name}`"
-    ))
+    Some(if known.docker_network().is_some() {
+        format!(
+            "the cluster's copy of network {name} differs from Docker's: {difference}; a manager replaces it when no container \
+             uses it, if every dockerd has the same default-network-opts"
+        )
+    } else {
+        format!(
+            "the cluster already has a different network named {name}: {difference}; remove Docker's with `docker \
+             network rm {name}`, or the cluster's with `overlay network rm {name}`"
+        )
+    })
 }
 
 /// The mistake in the options of one of Docker's networks that keeps it out of the cluster.
@@ -162,13 +172,52 @@ pub(in crate::docker) fn request_of_swarm(
     record: &NetworkRecord,
     found: &EngineNetwork,
 ) -> NetworkCreate {
-    let mut request = request(&of_all_hosts(record, found), found);
+    let mut record = of_all_hosts(record, found);
+    // The record has this dockerd's defaults only if a task has come here first.
+    let options = &mut record.options;
+    options.retain(|key, _| key == ENCRYPTED || found.options.contains_key(key));
+    let mut request = request(&record, found);
     let subnets = request.subnets.iter();
     request.ranges = subnets
         .filter_map(|subnet| own_quarter(*subnet, &record.ranges))
         .collect();
     request.labels.insert(ORIGIN.to_owned(), found.id.clone());
     request
+}
+
+/// Docker's option names the MTU between the hosts, and the cluster's that of the containers. `node` is any data-path address.
+///
+/// It is converted once, so that all nodes agree on it. Any node may get behind NAT later, so it leaves room for ESP in UDP.
+pub(in crate::docker) fn convert_mtu(request: &mut NetworkCreate, node: IpAddr) {
+    let is_encrypted = encrypted(&request.options).unwrap_or(true);
+    let Some(value) = request.options.get_mut(MTU) else {
+        return;
+    };
+    normalise(MTU, value);
+    // Anything else is refused later.
+    if let Ok(mut outer) = value.trim().parse() {
+        if is_encrypted {
+            outer = within_esp(node, outer, true);
+        }
+        *value = outer.saturating_sub(overhead(node)).to_string();
+    }
+}
+
+/// A record with the addresses that Docker's swarm has now. It gives a network another subnet if it has lost the former one.
+pub(in crate::docker) fn with_listed_subnets(
+    saved: NetworkRecord,
+    listed: &EngineNetwork,
+) -> NetworkRecord {
+    let now = record(listed);
+    if now.subnets.iter().all(|it| saved.subnets.contains(it)) {
+        return saved;
+    }
+    NetworkRecord {
+        options: saved.options,
+        network: saved.network,
+        is_origin: saved.is_origin,
+        ..now
+    }
 }
 
 /// The request for a network of the cluster like one of Docker's.
@@ -207,8 +256,6 @@ mod tests {
     use overlay_model::{Network, Vni};
 
     use super::*;
-
-    const ENCRYPTED: &str = "encrypted";
 
     fn known() -> ClusterNetwork {
         let network = Network {
@@ -361,6 +408,60 @@ mod tests {
         let request = request_of_swarm(&super::record(&listed), &listed);
 
         assert_eq!(request.options, listed.options);
+    }
+
+    #[test]
+    fn of_the_defaults_that_a_task_has_brought_only_encryption_counts() {
+        let local = NetworkRecord {
+            options: [ENCRYPTED, MTU]
+                .map(|it| (it.to_owned(), "1".to_owned()))
+                .into(),
+            ..record()
+        };
+
+        let request = request_of_swarm(&local, &red());
+
+        assert!(request.options.keys().eq([ENCRYPTED]));
+    }
+
+    #[test]
+    fn dockers_mtu_is_that_between_the_hosts() {
+        for (node, option, is_encrypted, expected) in [
+            ("192.0.2.1", "1400", false, "1350"),
+            ("2001:db8::1", "'1400'", false, "1330"),
+            ("192.0.2.1", "1500", true, "1408"),
+            ("192.0.2.1", "large", false, "large"),
+        ] {
+            let mut request = request(&record(), &red());
+            let options = [
+                (MTU, option.to_owned()),
+                (ENCRYPTED, is_encrypted.to_string()),
+            ];
+            request.options = options.map(|(key, value)| (key.to_owned(), value)).into();
+
+            convert_mtu(&mut request, node.parse().unwrap());
+
+            assert_eq!(request.options[MTU], expected);
+        }
+    }
+
+    #[test]
+    fn a_record_takes_dockers_new_subnet_but_not_its_loss() {
+        let saved = NetworkRecord {
+            network: Some("blue".to_owned()),
+            ..record()
+        };
+        let moved = EngineNetwork {
+            subnets: vec![("10.0.2.0/24".parse().unwrap(), Some([10, 0, 2, 1].into()))],
+            ..red()
+        };
+
+        let now = with_listed_subnets(saved.clone(), &moved);
+
+        assert_eq!(now.subnets, [moved.subnets[0].0]);
+        assert_eq!(now.gateways, [IpAddr::from([10, 0, 2, 1])]);
+        assert_eq!(now.network, saved.network);
+        assert_eq!(with_listed_subnets(saved.clone(), &red()), saved);
     }
 
     #[test]

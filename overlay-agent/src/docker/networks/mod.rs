@@ -198,12 +198,11 @@ impl<'a> Networks<'a> {
         let known = self.driver.network(&name).ok().filter(|_| !is_origin);
         let mut reason = known.and_then(|known| conflict(&wanted, &known));
         if reason.is_none() {
-            let adopted = NetworkRecord {
-                network: Some(name.clone()),
-                is_origin,
-                ..record
+            // The driver may have saved a record meanwhile. Only that has this dockerd's defaults.
+            let link = |record: &mut NetworkRecord| {
+                (record.network, record.is_origin) = (Some(name.clone()), is_origin);
             };
-            match self.driver.records.networks.put(id, adopted) {
+            match self.driver.records.networks.update_or(id, record, link) {
                 Ok(()) => info!(
                     network = name,
                     "linked a Docker network to the cluster network of the same name"

@@ -4,16 +4,20 @@
 //! |---|---|
 //! | `membership` | nodes, settings, and the copy from which the cluster is rebuilt |
 //! | `networks` | networks |
+//! | `outdated` | networks that have changed since they were copied |
+//! | `ingress` | whether the routing mesh is encrypted |
 //! | `services` | services, and the tasks that are about to end |
 //! | `copier` | which manager copies networks and services |
 //! | `resolver` | the networks whose names Docker's resolver has |
 
 mod copier;
 mod failed_starts;
+mod ingress;
 pub(super) mod joining;
 pub(super) mod membership;
 mod networks;
 mod other_agent;
+mod outdated;
 mod replacement;
 mod resolver;
 mod services;
@@ -42,7 +46,7 @@ use self::{
     networks::SwarmNetworks,
     services::{Services, TASK_INTERVAL},
 };
-use super::{driver::DockerDriver, waiting::ClusterChanges};
+use super::{driver::DockerDriver, networks::adoption, waiting::ClusterChanges};
 use crate::{
     agent::Agent,
     member::{Access, AttachPermit, claims_in},
@@ -92,20 +96,29 @@ pub(super) async fn create_network(
     driver.save_network(call)
 }
 
-/// A manager may have removed a network just when Docker's swarm got one of the same name. It creates it again then.
+/// A manager may have removed a network just when Docker's swarm got one of the same name, or may be replacing it. Fails if the
+/// cluster's is still not what this dockerd has asked for.
 pub(super) async fn wait_for_network(
     driver: &DockerDriver,
     id: &str,
     name: &str,
 ) -> Result<ClusterNetwork, ApiError> {
     let mut changes = ClusterChanges::new(&driver.agent);
+    let fitting = || {
+        let known = driver.network(name)?;
+        let record = driver.records.networks.get(id);
+        match record.and_then(|record| adoption::conflict(&record, &known)) {
+            Some(reason) => Err(ApiError::conflict(reason)),
+            None => Ok(known),
+        }
+    };
     let exists = async {
-        while driver.network(name).is_err() {
+        while fitting().is_err() {
             changes.next().await;
         }
     };
     driver.patience.for_network(id, exists).await;
-    driver.network(name)
+    fitting()
 }
 
 /// Attaches an endpoint with the addresses that Docker has allocated, also while no manager grants their leases. Fails

@@ -7,7 +7,9 @@ use std::{
 };
 
 use overlay_api::{ApiError, ErrorKind, types::NodeState};
+use overlay_cluster::state::ENCRYPTED;
 use overlay_docker::{
+    defaults::NetworkDefaults,
     engine::{Engine, EngineError, EngineNetwork},
     is_our_driver,
 };
@@ -16,14 +18,17 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 
 use super::{
+    ingress::Ingress,
     membership::{INVITATIONS, restore_policy},
+    outdated,
     replacement::{is_replaced, overlaps, predecessors},
 };
 use crate::{
+    agent::docker::records::NetworkRecord,
     docker::{
         driver::DockerDriver,
         host_binding,
-        networks::{Listed, Networks, adoption},
+        networks::{Listed, Networks, RETRY_INTERVAL, adoption},
     },
     problems::Problem,
     status::nodes,
@@ -52,6 +57,11 @@ pub(super) struct SwarmNetworks<'a> {
     pub(super) counterparts: BTreeMap<String, Counterpart>,
     /// All that Docker lists, likewise.
     pub(super) listed: Arc<BTreeMap<String, EngineNetwork>>,
+    pub(super) ingress: Ingress,
+    /// This dockerd's, once they could be read.
+    defaults: Option<NetworkDefaults>,
+    /// The options of outdated networks that were removed, until their successors have taken the policies, by Docker's identifiers.
+    former_options: BTreeMap<String, BTreeMap<String, String>>,
     /// The identifiers that `bridge` and `host` have in Docker's swarm. Its list of networks leaves them out.
     predefined: BTreeSet<String>,
     /// Networks of the cluster that Docker's swarm no longer has, and since when.
@@ -66,6 +76,9 @@ impl<'a> SwarmNetworks<'a> {
             common: Networks::new(driver, engine),
             counterparts: BTreeMap::new(),
             listed: Arc::default(),
+            ingress: Ingress::Unknown,
+            defaults: None,
+            former_options: BTreeMap::new(),
             predefined: BTreeSet::new(),
             gone: BTreeMap::new(),
             may_change: true,
@@ -112,6 +125,15 @@ impl<'a> SwarmNetworks<'a> {
                 error,
             ));
         }
+        self.read_defaults();
+        self.ingress = Ingress::of(&all, self.defaults.as_ref());
+        if self.ingress == Ingress::Unknown {
+            self.common.compare_again(RETRY_INTERVAL);
+        }
+        if let Ok(access) = self.common.driver.agent.access() {
+            let problem = self.ingress.problem(&access.view.borrow());
+            self.common.problems.extend(problem);
+        }
         let listed = all.objects.iter().map(|it| (it.id.clone(), it.clone()));
         self.listed = Arc::new(listed.collect());
         ours.retain(|found| found.name != INVITATIONS);
@@ -130,7 +152,9 @@ impl<'a> SwarmNetworks<'a> {
             self.common
                 .problems
                 .extend(rival.map(|rival| subnet_taken(found, rival)));
+            self.note_subnets(found);
             if self.make_room(found, &present, networks).await {
+                self.remove_outdated(found).await;
                 self.adopt(found).await?;
             }
             self.counterparts
@@ -140,6 +164,86 @@ impl<'a> SwarmNetworks<'a> {
             self.remove_gone(networks).await?;
         }
         Ok(())
+    }
+
+    fn read_defaults(&mut self) {
+        if self.defaults.is_some() {
+            return;
+        }
+        match self.common.engine.network_defaults() {
+            Ok(defaults) => self.defaults = Some(defaults),
+            Err(error) => self.common.retry(Problem::new(
+                format!("could not read dockerd's default-network-opts, which may ask for encryption: {error}"),
+                "correct the file; until then, this node publishes no further ports for Docker's services",
+            )),
+        }
+    }
+
+    /// A record that the driver has saved, or else one from Docker's list.
+    fn record(&self, found: &EngineNetwork) -> NetworkRecord {
+        let record = self.common.driver.records.networks.get(&found.id);
+        record.unwrap_or_else(|| adoption::record(found))
+    }
+
+    /// The same as the driver gets it when a task comes to this node.
+    fn record_with_default(&self, found: &EngineNetwork) -> NetworkRecord {
+        let mut record = self.record(found);
+        let defaults = self.defaults.as_ref();
+        if let Some(value) = defaults.and_then(|it| it.get(&found.driver, ENCRYPTED)) {
+            let option = record.options.entry(ENCRYPTED.to_owned());
+            option.or_insert_with(|| value.clone());
+        }
+        record
+    }
+
+    fn note_subnets(&mut self, found: &EngineNetwork) {
+        let records = &self.common.driver.records.networks;
+        let with_subnets =
+            |saved: &NetworkRecord| adoption::with_listed_subnets(saved.clone(), found);
+        if records
+            .get(&found.id)
+            .is_some_and(|it| with_subnets(&it) != it)
+            && let Err(error) = records.update(&found.id, |it| *it = with_subnets(it))
+        {
+            let what = format!("could not save the new subnet of network {}", found.name);
+            self.common
+                .retry(Problem::failed(&what, ApiError::internal(&error)));
+        }
+    }
+
+    /// Removes the cluster's copy of a network if it differs from Docker's, and nobody uses it. [`Self::adopt`] creates the next.
+    async fn remove_outdated(&mut self, found: &EngineNetwork) {
+        let (driver, wanted) = (self.common.driver, self.record_with_default(found));
+        let is_copy = |known: &ClusterNetwork| {
+            known.docker_network().is_some() && wanted.network.iter().all(|it| *it == found.name)
+        };
+        let Some(known) = driver.network(&found.name).ok().filter(is_copy) else {
+            return;
+        };
+        let Some(difference) = adoption::difference(&wanted, &known) else {
+            return;
+        };
+        // Docker lists services only if it also lists the swarm's record of a network, and not this host's.
+        if !self.is_copying() || self.common.engine.services().await.is_err() {
+            return self.common.compare_again(GONE_AFTER);
+        }
+        let name = &known.network.name;
+        match outdated::remove(&driver.agent, &known).await {
+            Ok(()) => {
+                info!(
+                    network = name,
+                    difference, "removed a network that differs from Docker's"
+                );
+                self.former_options.insert(found.id.clone(), known.options);
+            }
+            Err(error) => {
+                let what = format!(
+                    "network {name} differs from Docker's ({difference}), but could not be replaced"
+                );
+                self.common.problems.push(Problem::failed(&what, error));
+                self.common.compare_again(GONE_AFTER);
+            }
+        }
     }
 
     /// The cluster gets a network again if it has lost it.
@@ -155,16 +259,25 @@ impl<'a> SwarmNetworks<'a> {
             self.common.check_again(found, record, name);
             return Ok(());
         }
-        let record = record.unwrap_or_else(|| adoption::record(found));
+        let record = self.record(found);
         let mut request = adoption::request_of_swarm(&record, found);
-        let follows = driver
-            .agent
-            .lifecycle()
-            .is_ok_and(|it| it.docker_node().is_some());
-        if follows && driver.network(&request.name).is_err() {
-            restore_policy(self.common.engine, &found.id, &mut request.options).await?;
+        if driver.network(&request.name).is_err() {
+            request = adoption::request_of_swarm(&self.record_with_default(found), found);
+            let lifecycle = driver.agent.lifecycle();
+            if let Some(former) = self.former_options.get(&found.id) {
+                outdated::keep_protection(former, &mut request.options);
+            } else if lifecycle.is_ok_and(|it| it.docker_node().is_some()) {
+                restore_policy(self.common.engine, &found.id, &mut request.options).await?;
+            }
         }
+        if let Ok(access) = driver.agent.access() {
+            adoption::convert_mtu(&mut request, access.local.data_path);
+        }
+        let name = request.name.clone();
         self.common.adopt(&found.id, record, request).await;
+        if driver.network(&name).is_ok() {
+            self.former_options.remove(&found.id);
+        }
         Ok(())
     }
 
@@ -195,8 +308,7 @@ impl<'a> SwarmNetworks<'a> {
         present: &[EngineNetwork],
         networks: &[ClusterNetwork],
     ) -> bool {
-        let record = self.common.driver.records.networks.get(&found.id);
-        let record = record.unwrap_or_else(|| adoption::record(found));
+        let record = self.record(found);
         let in_the_way = match record.network {
             Some(_) => Vec::new(),
             None => predecessors(

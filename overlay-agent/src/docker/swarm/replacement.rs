@@ -1,6 +1,7 @@
 //! Docker's swarm uses the name and the subnet of a removed network again at once. Pure.
 
 use ipnet::IpNet;
+use overlay_cluster::state::MTU;
 use overlay_docker::engine::EngineNetwork;
 use overlay_model::{ClusterNetwork, subnet::overlap};
 
@@ -27,6 +28,8 @@ pub(super) fn predecessors<'a>(
         let is_gone = origin.is_some_and(|origin| present.iter().all(|it| it.id != *origin));
         let is_same = known.network.subnets.len() == record.subnets.len()
             && known.options == record.options
+            // In the cluster, the same number means another MTU.
+            && !record.options.contains_key(MTU)
             && difference(record, known).is_none();
         let is_in_the_way = if known.network.name == found.name {
             !is_same

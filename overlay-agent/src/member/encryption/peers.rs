@@ -6,7 +6,7 @@ use std::{
 };
 
 use overlay_kernel::xfrm::{EncryptionPeers, Peer};
-use overlay_model::{ClusterView, NodeId, PeerId, Vni};
+use overlay_model::{ClusterView, NodeId, PeerId, PublishMode, Vni};
 
 /// Derived from the managers' view, the networks that this node subscribes to, and the numbers of its peers.
 ///
@@ -28,9 +28,15 @@ pub(super) fn encryption_peers(
         .clone()
         .map(|network| network.network.vni)
         .filter(|vni| subscribed.contains(vni));
+    let mut servers = mesh_servers(view);
+    // Nodes of 0.7.0 do not contact the servers of the mesh, but they answer.
+    if servers.contains(&this) {
+        servers.extend(view.members.keys());
+    }
     let wanted = here
         .flat_map(|vni| view.leases_of(vni))
         .map(|lease| lease.node)
+        .chain(servers)
         .filter(|node| *node != this && view.members.contains_key(node))
         .collect();
     EncryptionPeers {
@@ -42,12 +48,31 @@ pub(super) fn encryption_peers(
     }
 }
 
+/// The nodes that may have tasks behind the ports of an encrypted ingress network. Nobody has addresses in that network itself.
+fn mesh_servers(view: &ClusterView) -> BTreeSet<NodeId> {
+    if !view.networks.values().any(|it| it.ingress && it.encrypted) {
+        return BTreeSet::new();
+    }
+    let services = view.services.values();
+    let published = services.filter(|it| {
+        it.ports
+            .iter()
+            .any(|port| port.mode == PublishMode::Ingress)
+    });
+    let networks: BTreeSet<Vni> = published
+        .flat_map(|it| it.networks.keys().copied())
+        .collect();
+    let leases = networks.into_iter().flat_map(|vni| view.leases_of(vni));
+    leases.map(|lease| lease.node).collect()
+}
+
 #[cfg(test)]
 mod tests {
-    use overlay_datapath::control::planner::testing::{member, network};
-    use overlay_model::{ClusterNetwork, Lease};
+    use overlay_datapath::control::planner::testing::{member, network, service};
+    use overlay_model::{ClusterNetwork, Lease, publish};
 
     use super::*;
+    use crate::testing::blue;
 
     /// A view with no nodes and one encrypted network.
     fn encrypted_view(vni: u32) -> ClusterView {
@@ -94,6 +119,32 @@ mod tests {
         assert_eq!(known, [node(2), node(3), node(4)]);
         assert_eq!(there.peers[&node(2)].number, Some(7));
         assert_eq!(there.peers[&node(3)].number, None);
+    }
+
+    #[test]
+    fn an_encrypted_ingress_makes_partners_of_the_nodes_with_published_tasks() {
+        let node = |number: u8| member(number).id;
+        let mut view = encrypted_view(4000);
+        view.networks.values_mut().for_each(|it| it.ingress = true);
+        view.members = [1, 2, 3].map(|it| (node(it), member(it))).into();
+        let mut web = service(1, blue(), "10.1.0.250");
+        let port = publish::several(&["8080:80".to_owned()], PublishMode::Ingress).unwrap();
+        web.ports = [port[0].at(0)].into();
+        view.services.insert(web.id, web.into());
+        view.leases = [Lease {
+            vni: blue(),
+            block: "10.1.0.2/32".parse().unwrap(),
+            node: node(2),
+            index: 1,
+        }]
+        .into();
+
+        let wanted = |number| {
+            encryption_peers(&view, node(number), &[blue()].into(), &BTreeMap::new()).wanted
+        };
+
+        assert_eq!(wanted(1), [node(2)].into());
+        assert_eq!(wanted(2), [node(1), node(3)].into());
     }
 
     #[test]

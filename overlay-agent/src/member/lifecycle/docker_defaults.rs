@@ -8,7 +8,7 @@ use overlay_cluster::{node::LocalNode, state::Pool};
 use overlay_config::SwarmSettings;
 
 /// Docker's ports for managers and for gossip.
-const CONTROL_PORT: u16 = 2377;
+pub(super) const CONTROL_PORT: u16 = 2377;
 const GOSSIP_PORT: u16 = 7946;
 
 /// UDP port of VXLAN; Docker's is 4789.

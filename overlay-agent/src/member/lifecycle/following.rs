@@ -16,7 +16,9 @@ use overlay_docker::files;
 use overlay_model::{Availability, ClusterView, NodeId, chain};
 use tracing::{info, warn};
 
-use super::{Lifecycle, relocate::configured, restore::new_node};
+use super::{
+    Lifecycle, docker_addresses::may_be_translated, relocate::configured, restore::new_node,
+};
 use crate::member::{
     addresses::{self, NodeAddresses},
     advice, greeting,
@@ -89,7 +91,7 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// A manager that finds itself at another address may be on a copy of the disk, while the original runs on.
+    /// A manager that finds itself at another address, or without its own, may be on a copy of the disk, while the original runs on.
     pub(super) async fn check_no_original(
         before: &LocalNode,
         now: &LocalNode,
@@ -98,7 +100,7 @@ impl Lifecycle {
         let original = before.control;
         if before.docker.is_some()
             && before.is_manager
-            && original.ip() != now.control.ip()
+            && (original.ip() != now.control.ip() || !addresses::is_local(now.source()))
             && let Some(client) = greeting::client(credentials.clone())
         {
             let answer = client.health(before.node, original, ORIGINAL_TIMEOUT).await;
@@ -159,7 +161,14 @@ impl Lifecycle {
         };
         let node_addresses = match &before {
             Some(saved) => NodeAddresses::of(saved),
-            None => addresses::select(&request.addresses, &self.effective_settings(), None, None)?,
+            None if may_be_translated(&request.docker, &self.swarm) => {
+                addresses::select(&request.addresses, &self.effective_settings(), None, None)?
+            }
+            None => addresses::select_untranslated(
+                &request.addresses,
+                &self.effective_settings(),
+                None,
+            )?,
         };
         let mut newest = request.copy;
         let has_log = self.disk().has_log();

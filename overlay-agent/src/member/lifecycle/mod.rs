@@ -1,5 +1,6 @@
 //! Swarm membership: init, join, resume, relocate, restore, rebuild and leave. One change runs at a time.
 
+mod docker_addresses;
 mod docker_defaults;
 mod following;
 mod init;
@@ -29,8 +30,11 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
-pub(crate) use self::following::{Rebuild, Rebuilt};
 use self::relocate::configured;
+pub(crate) use self::{
+    docker_addresses::docker_addresses,
+    following::{Rebuild, Rebuilt},
+};
 use super::{
     Planes,
     addresses::NodeAddresses,
@@ -59,6 +63,8 @@ pub(crate) struct Lifecycle {
     resume_error: watch::Sender<Option<ResumeError>>,
     /// This host's node ID in Docker's swarm, as Docker's API has named it.
     confirmed: parking_lot::Mutex<Option<String>>,
+    /// What Docker has last said about this host.
+    docker: parking_lot::Mutex<Option<DockerNode>>,
     /// Errors that end the membership.
     failures: mpsc::UnboundedSender<TaskError>,
 }
@@ -104,6 +110,7 @@ impl Lifecycle {
             access: watch::Sender::new(None),
             resume_error: watch::Sender::new(None),
             confirmed: parking_lot::Mutex::default(),
+            docker: parking_lot::Mutex::default(),
             failures,
         };
         (lifecycle, receiver)

@@ -3,7 +3,7 @@
 
 use overlay_api::{
     ApiError,
-    types::{SwarmRelocate, SwarmRelocated},
+    types::{Addresses, SwarmRelocate, SwarmRelocated},
 };
 use overlay_cluster::node::{Begin, Configured, LocalNode};
 use overlay_config::SwarmSettings;
@@ -46,7 +46,14 @@ impl Lifecycle {
             .copied()
             .find(|manager| *manager != before.control);
         let settings = keep_avoiding(&self.swarm, &before);
-        let node_addresses = addresses::select(&request.addresses, &settings, port, manager)?;
+        let node_addresses = if before.docker.is_none() {
+            addresses::select(&request.addresses, &settings, port, manager)?
+        } else if request.addresses == Addresses::default() {
+            NodeAddresses::of(&before)
+        } else {
+            return Err(ApiError::conflict("this node takes its addresses from Docker Swarm")
+                .with_help("change them there, or set `cluster.advertise` or `cluster.data_path` in agent.yaml and restart the agent"));
+        };
         let now = LocalNode {
             managers: known,
             configured: Some(configured(&self.swarm)),
@@ -64,7 +71,7 @@ impl Lifecycle {
         })
     }
 
-    /// Picks up a new host name, and restarts the member if the host no longer has the advertised address.
+    /// Picks up a new host name, and restarts the member if it must change its addresses.
     pub(super) async fn sync_with_host(&self) {
         let mut member = self.member.lock().await;
         let Ok(access) = self.access() else { return };
@@ -75,9 +82,6 @@ impl Lifecycle {
         }
         let before = access.node.local();
         drop(access);
-        if stays(&before) {
-            return;
-        }
         let Some(now) = self.with_moved_address(&before) else {
             return;
         };
@@ -101,7 +105,10 @@ impl Lifecycle {
             ..saved
         };
         let is_reconfigured = before.is_some_and(|before| before != configured);
-        if !is_reconfigured && stays(&local) {
+        if let Some(docker) = self.followed(&local) {
+            return self.at_dockers_addresses(local, &docker, is_reconfigured);
+        }
+        if !is_reconfigured && addresses::is_local(local.source()) {
             return local;
         }
         if !is_reconfigured && local.behind.is_some() {
@@ -131,8 +138,17 @@ impl Lifecycle {
         }
     }
 
-    /// The same node with the host's present address, if that is known.
+    /// The same node with the host's present address, if that is another one and is known.
     fn with_moved_address(&self, before: &LocalNode) -> Option<LocalNode> {
+        // A missing address of Docker's may have been taken for that of NAT.
+        let may_return = before.docker.is_some() && before.behind.is_some();
+        if !may_return && addresses::is_local(before.source()) {
+            return None;
+        }
+        if let Some(docker) = self.followed(before) {
+            let now = self.at_dockers_addresses(before.clone(), &docker, false);
+            return (now != *before).then_some(now);
+        }
         if before.behind.is_some() {
             return moved_behind_nat(before);
         }
@@ -146,7 +162,7 @@ impl Lifecycle {
         })
     }
 
-    async fn restart(
+    pub(super) async fn restart(
         &self,
         member: &mut MutexGuard<'_, Option<Running>>,
         before: &LocalNode,
@@ -164,16 +180,9 @@ impl Lifecycle {
     }
 }
 
-/// Whether a node keeps its addresses. Docker's data-path address may be that of a VPN that is down, and the host's other
-/// addresses would carry the traffic past it.
-fn stays(local: &LocalNode) -> bool {
-    let chosen = local.docker.as_ref().and_then(|docker| docker.data_path);
-    chosen == Some(local.data_path) && local.behind.is_none() || addresses::is_local(local.source())
-}
-
 /// The node behind NAT with the host's current address; other nodes still see the external one. `None` if it is
 /// unchanged or unknown.
-fn moved_behind_nat(before: &LocalNode) -> Option<LocalNode> {
+pub(super) fn moved_behind_nat(before: &LocalNode) -> Option<LocalNode> {
     let behind = addresses::source_to_managers(&before.managers);
     let has_moved = behind.is_some() && behind != before.behind;
     has_moved.then(|| LocalNode {
@@ -182,7 +191,7 @@ fn moved_behind_nat(before: &LocalNode) -> Option<LocalNode> {
     })
 }
 
-fn log_move(before: &LocalNode, now: NodeAddresses) {
+pub(super) fn log_move(before: &LocalNode, now: NodeAddresses) {
     let (before, now) = (before.data_path, now.data_path);
     info!(%before, %now, "node address changed");
 }

@@ -53,7 +53,7 @@ pub use self::{
     maintenance::{Maintenance, Schedule},
     members::NodeRecord,
     options::{
-        check_direct_routing, check_new_network, check_node_options, encrypted,
+        ENCRYPTED, MTU, check_direct_routing, check_new_network, check_node_options, encrypted,
         encrypts_nevertheless, is_supported, misspelt_options, normalise, only_docker_encrypts,
         without_effect,
     },

@@ -15,10 +15,10 @@ use overlay_model::{
 use super::ChangeRefusal;
 
 /// The network's packets are encrypted on the underlay.
-const ENCRYPTED: &str = "encrypted";
+pub const ENCRYPTED: &str = "encrypted";
 
 /// Maximum size of an IP packet inside the network, bytes.
-const MTU: &str = "com.docker.network.driver.mtu";
+pub const MTU: &str = "com.docker.network.driver.mtu";
 
 /// The VNI. Only one: all subnets of a network share it.
 const VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";

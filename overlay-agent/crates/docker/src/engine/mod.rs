@@ -197,6 +197,11 @@ impl Engine {
         Ok(listed.collect::<Result<_, _>>()?)
     }
 
+    /// The options that this dockerd adds to networks.
+    pub fn network_defaults(&self) -> io::Result<crate::defaults::NetworkDefaults> {
+        crate::defaults::NetworkDefaults::read(&self.socket)
+    }
+
     /// Whether a managed plugin is installed and enabled.
     pub async fn has_plugin(&self, name: &str) -> Result<bool, EngineError> {
         let found = if_found(self.get(&format!("/plugins/{}/json", escaped(name))).await)?;

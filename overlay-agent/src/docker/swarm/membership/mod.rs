@@ -21,7 +21,7 @@ use std::{
 use futures_util::future::select_ok;
 use overlay_api::{
     ApiError, ErrorKind, refusals,
-    types::{JoinToken, SwarmJoin, SwarmRelocate},
+    types::{JoinToken, SwarmJoin},
 };
 use overlay_cluster::{
     manager::{Manager, rotated_token},
@@ -266,27 +266,16 @@ impl Membership<'_> {
         };
         lifecycle.confirm(id).await;
         let host = Host::read(id, own, self.configured)?;
-        let access = lifecycle.access().ok();
-        let Some(access) = access.filter(|_| lifecycle.docker_node().as_ref() == Some(id)) else {
+        if lifecycle.docker_node().as_ref() != Some(id) {
             return Ok(Some(host));
-        };
-        let local = access.node.local();
-        if access.node.is_removed() && led_index(&access).is_none() {
+        }
+        let is_removed =
+            |access: Arc<Access>| access.node.is_removed() && led_index(&access).is_none();
+        if lifecycle.access().is_ok_and(is_removed) {
             info!("leaving the cluster because its managers have removed this node");
-            drop(access);
             lifecycle.abandon().await?;
-        } else if local.docker.as_ref() != Some(&host.docker) {
-            drop(access);
-            if host.has_moved(local.docker.as_ref(), local.data_path) {
-                let (addresses, managers) = (host.addresses.clone(), Vec::new());
-                lifecycle
-                    .relocate(SwarmRelocate {
-                        addresses,
-                        managers,
-                    })
-                    .await?;
-            }
-            lifecycle.access()?.node.set_docker(host.docker.clone());
+        } else {
+            lifecycle.follow(&host.docker).await?;
         }
         Ok(Some(host))
     }

@@ -1,24 +1,23 @@
 //! Our swarm takes its addresses from Docker's, and avoids Docker's ports and subnets.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
 use ipnet::{IpNet, Ipv4Net};
 use overlay_api::{
     ApiError,
-    types::{Addresses, HostAddress, HostPort, SwarmInit},
+    types::{Addresses, SwarmInit},
 };
 use overlay_cluster::node::DockerNode;
 use overlay_config::SwarmSettings;
 use overlay_docker::{
     engine::{self, LocalNode},
-    files::{self, SwarmOptions},
+    files,
 };
 use overlay_model::subnet::overlap;
 
-use crate::member::any_address;
+use crate::member::{any_address, docker_addresses};
 
-/// Our usual ports beside Docker for managers and for VXLAN, each with the one to take if Docker has that.
-const CONTROL_PORTS: (u16, u16) = (2378, 2377);
+/// Our usual port for VXLAN beside Docker, and the one to take if Docker has that.
 const DATA_PATH_PORTS: (u16, u16) = (4788, 4789);
 
 /// Docker's default pool. It takes subnets from the beginning.
@@ -34,7 +33,7 @@ const POOLS: [Ipv4Net; 3] = [
 /// This host as a node of Docker's swarm.
 pub(super) struct Host {
     pub(super) docker: DockerNode,
-    /// For `init`, `join` and `relocate`.
+    /// For `init` and `join`.
     pub(super) addresses: Addresses,
 }
 
@@ -53,7 +52,7 @@ impl Host {
             .with_help("let the agent read Docker's data directory")
         })?;
         Ok(Self {
-            addresses: addresses(own.address, options, configured, any_address),
+            addresses: docker_addresses(own.address, options, configured, any_address),
             docker: DockerNode {
                 id: id.to_owned(),
                 root: own.root.clone(),
@@ -61,16 +60,6 @@ impl Host {
                 data_path: options.data_path,
             },
         })
-    }
-
-    /// Whether a member must change its addresses. `before` is what it has last taken from Docker.
-    pub(super) fn has_moved(&self, before: Option<&DockerNode>, data_path: IpAddr) -> bool {
-        let now = &self.docker;
-        match before {
-            Some(before) => (before.advertise, before.data_path) != (now.advertise, now.data_path),
-            // 0.2.0, or a swarm that was formed by hand, may have ignored it.
-            None => now.data_path.is_some_and(|chosen| chosen != data_path),
-        }
     }
 
     /// The request that forms a swarm beside Docker's.
@@ -96,54 +85,13 @@ impl Host {
     }
 }
 
-/// Docker's addresses, unless the configuration names others.
-fn addresses(
-    advertise: Option<IpAddr>,
-    docker: SwarmOptions,
-    configured: &SwarmSettings,
-    any_address: impl FnOnce() -> Option<IpAddr>,
-) -> Addresses {
-    let has_own = configured.advertise.is_some() || !configured.listen.ip().is_unspecified();
-    let advertise = advertise.filter(|_| !has_own);
-    // Such a host stays alone, but the data plane needs an address.
-    let is_alone = docker
-        .data_path
-        .or(advertise)
-        .is_some_and(|it| it.is_loopback());
-    let data_path = if is_alone {
-        any_address()
-    } else {
-        docker.data_path
-    };
-    let at = |address, port| HostPort {
-        host: HostAddress::Address(address),
-        port,
-    };
-    let listen = docker.listen.map(|listen| {
-        let address = if has_own {
-            configured.listen.ip()
-        } else {
-            listen.ip()
-        };
-        at(
-            address,
-            (listen.port() == CONTROL_PORTS.0).then_some(CONTROL_PORTS.1),
-        )
-    });
-    Addresses {
-        advertise: advertise.map(|address| at(address, None)),
-        listen,
-        data_path: data_path
-            .filter(|_| configured.data_path.is_none())
-            .map(HostAddress::Address),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::PathBuf;
 
+    use overlay_api::types::{HostAddress, HostPort};
     use overlay_config::{Cluster, Settings};
+    use overlay_docker::files::SwarmOptions;
 
     use super::*;
 
@@ -160,10 +108,11 @@ mod tests {
         let options = SwarmOptions {
             listen: listen.parse().ok(),
             data_path,
+            local: None,
         };
         let (id, root) = (String::new(), PathBuf::new());
         Host {
-            addresses: addresses(advertise, options, &configured, || {
+            addresses: docker_addresses(advertise, options, &configured, || {
                 Some([192, 0, 2, 9].into())
             }),
             docker: DockerNode {
@@ -188,12 +137,9 @@ mod tests {
         };
         assert_eq!(vpn.addresses.listen, Some(listen));
         assert_eq!(vpn.addresses.data_path, Some(address("198.51.100.1")));
-        assert!(vpn.has_moved(None, [192, 0, 2, 1].into()));
-        assert!(!vpn.has_moved(Some(&vpn.docker), [192, 0, 2, 1].into()));
 
         let alone = host("127.0.0.1", "0.0.0.0:2377", "");
         assert_eq!(alone.addresses.data_path, Some(address("192.0.2.9")));
-        assert!(!alone.has_moved(None, [192, 0, 2, 9].into()));
 
         let request = alone.init(&engine::SwarmSettings {
             autolock: true,

@@ -103,8 +103,24 @@ impl<'a> Services<'a> {
         let (problems, interval) = match self.survey(&view, networks).await {
             Ok(Some(mut survey)) => {
                 survey.unannounced = self.unannounced(&access, &survey.moved(&view)).await;
-                self.apply(&access, &view, &survey, networks.may_change)
-                    .await
+                let (mut problems, mut interval) = self
+                    .apply(&access, &view, &survey, networks.may_change)
+                    .await;
+                if networks.may_change {
+                    let followed = survey
+                        .ingress
+                        .follow((&self.driver.agent, &access), survey.needs_ingress());
+                    match followed.await {
+                        Ok(false) => {}
+                        // The services get their ports back.
+                        Ok(true) => interval = Duration::ZERO,
+                        Err(error) => problems.push(Problem::failed(
+                            "could not replace the cluster's ingress network by one like Docker's, and Docker's services have no ports in it until then",
+                            error,
+                        ).outage()),
+                    }
+                }
+                (problems, interval)
             }
             Ok(None) => (Vec::new(), IDLE_INTERVAL),
             Err(error) => {
@@ -133,6 +149,7 @@ impl<'a> Services<'a> {
             services: self.engine.services().await?,
             networks: networks.counterparts.clone(),
             listed: Arc::clone(&networks.listed),
+            ingress: networks.ingress.clone(),
             active: BTreeSet::new(),
             ending: Vec::new(),
             running: BTreeMap::new(),
@@ -140,7 +157,8 @@ impl<'a> Services<'a> {
             unannounced: BTreeSet::new(),
         };
         // Without a leader, Docker listed too few networks.
-        if !self.is_listing || !survey.unknown_networks().is_empty() {
+        if !self.is_listing || !survey.unknown_networks().is_empty() || survey.has_unknown_ingress()
+        {
             networks.common.invalidate();
             networks.sync().await;
             for id in survey.unknown_networks() {
@@ -150,6 +168,7 @@ impl<'a> Services<'a> {
             }
             survey.networks.clone_from(&networks.counterparts);
             survey.listed.clone_from(&networks.listed);
+            survey.ingress.clone_from(&networks.ingress);
         }
         self.is_listing = true;
         let excused = &self.driver.records.excused;

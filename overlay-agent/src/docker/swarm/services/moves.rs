@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use overlay_cluster::state::ENCRYPTED;
 use overlay_docker::{
     engine::{EngineNetwork, EngineService},
     is_our_driver,
@@ -13,8 +14,6 @@ use crate::{docker::networks::search_rank, problems::Problem};
 
 /// The driver from which stacks move.
 const OVERLAY: &str = "overlay";
-
-const ENCRYPTED: &str = "encrypted";
 
 /// The services that have a name on a network, by Docker's identifier of the network and the name.
 type Holders<'a> = BTreeMap<(&'a str, &'a str), Vec<&'a EngineService>>;

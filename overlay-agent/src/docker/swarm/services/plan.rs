@@ -21,7 +21,7 @@ use crate::{
         labels::{Labels, PUBLISH, misspelt, option_of},
         service_id,
         service_steps::{DRAIN_S, Step, Wanted},
-        swarm::networks::Counterpart,
+        swarm::{ingress::Ingress, networks::Counterpart},
     },
     problems::Problem,
 };
@@ -31,6 +31,7 @@ pub(super) struct Survey {
     pub(super) services: Listing<EngineService>,
     pub(super) networks: BTreeMap<String, Counterpart>,
     pub(super) listed: Arc<BTreeMap<String, EngineNetwork>>,
+    pub(super) ingress: Ingress,
     /// The services of which Docker may end further tasks at any moment.
     pub(super) active: BTreeSet<String>,
     /// The running tasks that Docker has decided to end: of the services above, and of all services that have such tasks in the cluster.
@@ -58,6 +59,24 @@ impl Survey {
         networks
             .filter(|id| !self.networks.contains_key(*id))
             .collect()
+    }
+
+    /// Whether a service with ports has an address in such a network. Docker may have created its ingress network again.
+    pub(super) fn has_unknown_ingress(&self) -> bool {
+        let published = self
+            .services
+            .objects
+            .iter()
+            .filter(|it| !it.ports.is_empty());
+        let mut networks = published.flat_map(|service| service.addresses.keys());
+        networks.any(|id| !self.networks.contains_key(id))
+    }
+
+    /// Whether a service on a network of this driver has a port in Docker's routing mesh.
+    pub(super) fn needs_ingress(&self) -> bool {
+        let ours = self.services.objects.iter().filter(|it| self.is_ours(it));
+        ours.flat_map(|it| &it.ports)
+            .any(|it| it.mode == PublishMode::Ingress)
     }
 
     /// Whether a service is, or may be, on a network of this driver.
@@ -221,7 +240,15 @@ impl Survey {
         }
         let mut asked = Labels::read(&service.labels, PublishMode::Ingress);
         asked.problems.extend(misspelt(&service.labels));
-        let ports = ports(service, &mut asked);
+        let mut ports = ports(service, &mut asked);
+        if !self.ingress.takes_ports(view) {
+            // Docker's own mesh serves those that it has.
+            let stays = |port: &PortSpec| {
+                self.ingress == Ingress::Unknown
+                    && known.is_some_and(|it| it.ports.iter().any(|it| it.is_alike(&port.at(0))))
+            };
+            ports.retain(|port| port.mode != PublishMode::Ingress || stays(port));
+        }
         let own = unclaimed_addresses(service, fixed, &mut asked.problems);
         let named = asked.problems.iter().cloned();
         problems.extend(named.map(|problem| problem.of_service(&service.name)));

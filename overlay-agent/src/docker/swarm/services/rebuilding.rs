@@ -15,7 +15,11 @@ use overlay_model::{
 use tracing::warn;
 
 use super::plan::Survey;
-use crate::docker::{service_id, service_steps::DRAIN_S, swarm::networks::Counterpart};
+use crate::docker::{
+    service_id,
+    service_steps::DRAIN_S,
+    swarm::{ingress::Ingress, networks::Counterpart},
+};
 
 /// One round removes and creates services, and the next gives them their ports and options. The third repeats what another
 /// service was in the way of.
@@ -47,6 +51,7 @@ pub(in crate::docker::swarm) fn is_all_dockers(service: &ClusterService) -> bool
 pub(in crate::docker::swarm) struct DockersServices {
     pub(super) services: Listing<EngineService>,
     pub(super) ending: Vec<EngineTask>,
+    pub(super) ingress: Ingress,
 }
 
 impl DockersServices {
@@ -54,6 +59,10 @@ impl DockersServices {
         Ok(Self {
             services: engine.services().await?,
             ending: engine.ending_tasks(&[]).await?,
+            ingress: Ingress::of(
+                &engine.networks().await?,
+                engine.network_defaults().ok().as_ref(),
+            ),
         })
     }
 
@@ -95,6 +104,7 @@ impl DockersServices {
             services: self.services,
             networks,
             listed: Arc::default(),
+            ingress: self.ingress,
             active: BTreeSet::new(),
             ending: self.ending,
             running: BTreeMap::new(),

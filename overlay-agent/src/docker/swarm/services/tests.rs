@@ -7,7 +7,7 @@ use overlay_docker::engine::{EngineNetwork, EngineService, EngineTask, Listing, 
 use overlay_model::{ClusterService, FoundBy, PublishMode, TaskState, Vni, policy::STACK, publish};
 
 use super::*;
-use crate::docker::swarm::networks::Counterpart;
+use crate::docker::swarm::{ingress::Ingress, networks::Counterpart};
 
 fn vni(number: u8) -> Vni {
     Vni::try_from(4096 + u32::from(number)).unwrap()
@@ -59,6 +59,7 @@ fn survey(services: &[EngineService]) -> Survey {
         },
         networks: [named(1), named(2), ("n3".to_owned(), Counterpart::Foreign)].into(),
         listed: Arc::default(),
+        ingress: Ingress::Absent,
         active: BTreeSet::new(),
         ending: Vec::new(),
         running: BTreeMap::new(),
@@ -551,4 +552,26 @@ fn only_what_docker_cannot_tell_again_keeps_a_service_in_the_copy() {
         change(&mut service);
         assert!(!is_all_dockers(&service), "{service:?}");
     }
+}
+
+#[test]
+fn no_port_is_in_a_mesh_that_may_be_less_protected_than_dockers() {
+    let mut view = empty();
+    let mut ports = |ports: &str, ingress, is_encrypted| {
+        for network in view.networks.values_mut().skip(1) {
+            (network.ingress, network.encrypted) = (true, is_encrypted);
+        }
+        let survey = Survey {
+            ingress,
+            ..survey(&[web(1, ports, &[])])
+        };
+        let ports = settle(&survey, &mut view).unwrap().ports;
+        ports.iter().map(|it| it.published).collect::<Vec<_>>()
+    };
+    let encrypted = || Ingress::Encrypted { id: "i".to_owned() };
+
+    assert_eq!(ports("8080:80", Ingress::Absent, false), [8080]);
+    assert_eq!(ports("8080:80 8081:81", Ingress::Unknown, false), [8080]);
+    assert_eq!(ports("8080:80 8081:81", encrypted(), false), [0; 0]);
+    assert_eq!(ports("8080:80 8081:81", encrypted(), true), [8080, 8081]);
 }

@@ -470,7 +470,7 @@ impl Cluster {
     pub(super) fn touch_changed(&mut self, before: &ClusterView) {
         let changed = self.services.removed.apply(before, &self.view);
         self.services.touched.extend(changed);
-        if self.ingress() != ingress_of(before) {
+        if ingress_of(&self.view) != ingress_of(before) {
             self.touch_all();
         }
         let reconfigured = self.view.networks.iter().filter(|(vni, network)| {
@@ -577,10 +577,11 @@ fn prefer_local(tasks: &mut BTreeMap<OverlayAddress, Task>) {
     }
 }
 
-fn ingress_of(view: &ClusterView) -> Option<Vni> {
+/// With whether it is encrypted. Its successor may have the same VNI.
+fn ingress_of(view: &ClusterView) -> Option<(Vni, bool)> {
     let mut networks = view.networks.values();
     let ingress = networks.find(|network| network.ingress);
-    ingress.map(|network| network.network.vni)
+    ingress.map(|network| (network.network.vni, network.encrypted))
 }
 
 fn is_ingress(port: &PublishedPort) -> bool {

@@ -90,6 +90,18 @@ fn ids(changes: &[ServiceChange]) -> Vec<ServiceId> {
 }
 
 #[test]
+fn an_encrypted_ingress_with_the_same_vni_encrypts_the_ports() {
+    let mut view = view(1);
+    service_of(&mut view, 1).ports = [port(PublishMode::Ingress)].into();
+    let mut cluster = cluster(view.clone());
+
+    view.networks.get_mut(&vni(0)).unwrap().encrypted = true;
+    cluster.set_view(Arc::new(view));
+
+    assert!(only(cluster.take_services()).is_encrypted);
+}
+
+#[test]
 fn one_claim_concerns_one_service() {
     let mut cluster = cluster(view(3));
 
