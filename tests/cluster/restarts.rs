@@ -1,6 +1,6 @@
 //! Agents that are killed, nodes that leave, and what is left of them.
 
-use std::{fs, time::Duration};
+use std::{fs, thread, time::Duration};
 
 use overlay_cluster::node::Disk;
 use overlay_tests::{
@@ -65,6 +65,34 @@ fn a_node_that_leaves_is_forgotten() {
     let again = two.attach(&swarm[1], "blue", &[]).expect("attach");
     let to = again.need_v4().expect("an address").into();
     await_reply(&one, to, AGREED).expect("a reply");
+}
+
+#[test]
+fn a_node_leaves_although_its_containers_end_meanwhile() {
+    let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
+    swarm.network("blue", &[]).expect("a network");
+    let names: Vec<String> = (0..24).map(|number| format!("c{number}")).collect();
+    let guests = names.iter().map(|name| swarm.guest(1, "blue", name));
+    let _guests = guests.collect::<Result<Vec<_>, _>>().expect("containers");
+    let interfaces = || {
+        let read = || fs::read_to_string("/proc/thread-self/net/dev");
+        let listed = swarm[1].namespace().run(read).expect("a namespace");
+        listed.expect("interfaces").lines().count()
+    };
+    let before = interfaces();
+
+    let left = thread::scope(|scope| {
+        let leaving = scope.spawn(|| swarm[1].overlay(&["swarm", "leave"]));
+        while interfaces() == before && !leaving.is_finished() {}
+        let mut detach = vec!["detach", "--force"];
+        detach.extend(names.iter().map(String::as_str));
+        // Some are gone already.
+        drop(swarm[1].overlay(&detach));
+        leaving.join().expect("no panic")
+    });
+
+    left.expect("swarm leave");
+    assert!(swarm[1].namespace().ip(&["link show ovl-vxlan"]).is_err());
 }
 
 #[test]

@@ -95,7 +95,13 @@ impl Lifecycle {
         };
         let all = plane.shared.directory().all();
         for id in all.into_keys() {
-            owner::call(&plane.commands, move |owner| owner.detach(&id, None)).await??;
+            let detached = owner::call(&plane.commands, move |owner| owner.detach(&id, None));
+            // Its container may have ended meanwhile.
+            if let Err(error) = detached.await?
+                && error.kind != ErrorKind::NotFound
+            {
+                return Err(error);
+            }
         }
         Ok(())
     }
