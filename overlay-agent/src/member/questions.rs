@@ -40,6 +40,8 @@ const ATTEMPTS: u32 = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long an answer is kept for the rest of its parts.
 const KEPT_FOR: Duration = Duration::from_secs(30);
+/// How many are kept for one node: those that it may be fetching, and as many whose last parts it may have lost.
+const KEPT_FOR_A_NODE: usize = 2 * NODES_AT_ONCE;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Question {
@@ -196,6 +198,60 @@ impl Questions {
     }
 }
 
+/// The answers of several parts, by the node that asks and the number of its question.
+#[derive(Default)]
+struct LongAnswers(BTreeMap<(NodeId, u64), LongAnswer>);
+
+struct LongAnswer {
+    bytes: Vec<u8>,
+    asked: Instant,
+    has_unsent_parts: bool,
+}
+
+impl LongAnswers {
+    fn keep(&mut self, key: (NodeId, u64), bytes: Vec<u8>) {
+        let own = self.0.range((key.0, 0)..=(key.0, u64::MAX));
+        if own.clone().count() >= KEPT_FOR_A_NODE
+            && let Some((&spare, _)) = own.min_by_key(|(_, it)| (it.has_unsent_parts, it.asked))
+        {
+            self.0.remove(&spare);
+        }
+        let answer = LongAnswer {
+            bytes,
+            asked: Instant::now(),
+            has_unsent_parts: true,
+        };
+        self.0.insert(key, answer);
+    }
+
+    /// `None` if the answer is not kept.
+    fn parts(&mut self, key: (NodeId, u64), first: u16) -> Option<Vec<Part>> {
+        self.0.retain(|_, it| it.asked.elapsed() < KEPT_FOR);
+        let answer = self.0.get_mut(&key)?;
+        let parts = window(key.1, &answer.bytes, first);
+        answer.asked = Instant::now();
+        answer.has_unsent_parts &= parts.iter().all(|part| part.index + 1 < part.count);
+        Some(parts)
+    }
+}
+
+/// The parts that are sent for one question; none if there are too many to count.
+fn window(id: u64, bytes: &[u8], first: u16) -> Vec<Part> {
+    let count = u16::try_from(bytes.len().div_ceil(PART_LENGTH)).unwrap_or(0);
+    let parts = (0..count).zip(bytes.chunks(PART_LENGTH));
+    let part = |(index, bytes): (u16, &[u8])| Part {
+        id,
+        index,
+        count,
+        bytes: bytes.to_vec(),
+    };
+    parts
+        .skip(first.into())
+        .take(WINDOW.into())
+        .map(part)
+        .collect()
+}
+
 /// Answers the questions of other nodes. Exits when the sender is dropped.
 pub(super) async fn answer(
     mut asked: mpsc::Receiver<UserMessage>,
@@ -204,8 +260,7 @@ pub(super) async fn answer(
     view: watch::Receiver<Arc<ClusterView>>,
 ) {
     let gossip = &questions.gossip;
-    // The latest long answer for each node.
-    let mut kept: BTreeMap<NodeId, (u64, Instant, Vec<u8>)> = BTreeMap::new();
+    let mut kept = LongAnswers::default();
     while let Some((from, message)) = asked.recv().await {
         let Some(Ok(Asking {
             id,
@@ -215,39 +270,20 @@ pub(super) async fn answer(
         else {
             continue;
         };
-        kept.retain(|_, (_, at, _)| at.elapsed() < KEPT_FOR);
         let view = view.borrow().clone();
-        let short;
-        let bytes = match kept.get(&from) {
-            Some((known, _, bytes)) if *known == id => bytes,
-            _ if first > 0 => continue,
-            _ => match written(&questions, &plane, &view, (from, question)).await {
+        let parts = match kept.parts((from, id), first) {
+            Some(parts) => parts,
+            None if first > 0 => continue,
+            None => match written(&questions, &plane, &view, (from, question)).await {
                 None => continue,
-                Some(bytes) if bytes.len() <= PART_LENGTH => {
-                    short = bytes;
-                    &short
-                }
+                Some(bytes) if bytes.len() <= PART_LENGTH => window(id, &bytes, first),
                 Some(bytes) => {
-                    &kept
-                        .entry(from)
-                        .insert_entry((id, Instant::now(), bytes))
-                        .into_mut()
-                        .2
+                    kept.keep((from, id), bytes);
+                    kept.parts((from, id), first).unwrap_or_default()
                 }
             },
         };
-        let Ok(count) = u16::try_from(bytes.len().div_ceil(PART_LENGTH)) else {
-            continue;
-        };
-        let parts = (0..count).zip(bytes.chunks(PART_LENGTH));
-        for (index, bytes) in parts.skip(first.into()).take(WINDOW.into()) {
-            let bytes = bytes.to_vec();
-            let part = Part {
-                id,
-                index,
-                count,
-                bytes,
-            };
+        for part in parts {
             if gossip.say(from, part.encoded()).await.is_err() {
                 return;
             }
@@ -295,6 +331,30 @@ async fn written(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_answer_can_be_fetched_whatever_else_its_node_asks_meanwhile() {
+        let (mut kept, node) = (LongAnswers::default(), NodeId::from_random(1));
+        let long = |id: u64| vec![id as u8; usize::from(WINDOW) * PART_LENGTH + 1];
+        let mut begin = |id, bytes| {
+            kept.keep((node, id), bytes);
+            kept.parts((node, id), 0).unwrap();
+        };
+        let slow = 1..NODES_AT_ONCE as u64;
+        for id in slow.clone() {
+            begin(id, long(id));
+        }
+        for id in 100..200 {
+            begin(id, vec![0; PART_LENGTH + 1]);
+        }
+
+        for id in slow {
+            let rest = kept.parts((node, id), WINDOW).unwrap();
+            let rest: Vec<_> = rest.into_iter().map(|it| (it.index, it.bytes)).collect();
+            assert_eq!(rest, [(WINDOW, vec![id as u8])]);
+        }
+        assert_eq!(kept.0.len(), KEPT_FOR_A_NODE);
+    }
 
     #[test]
     fn a_part_is_read_again_unless_its_header_is_cut() {
