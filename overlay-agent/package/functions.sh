@@ -43,6 +43,20 @@ report_failed_start() {
     echo "overlay: it starts by itself once that is fixed. Docker's other networks are not affected." >&2
 }
 
+# firewalld drops its whole configuration if a zone, a policy or another service names a service that is gone.
+keep_firewalld_service() {
+    packaged=/usr/lib/firewalld/services/overlay.xml
+    kept=/etc/firewalld/services/overlay.xml
+    [ -e $packaged ] && [ ! -e $kept ] || return 0
+    grep -REqs --include='*.xml' "(name|service) *= *[\"']overlay[\"']" /etc/firewalld ||
+        # The running configuration may be saved later.
+        { firewall-cmd --list-all-zones && firewall-cmd --list-all-policies; } 2>/dev/null | grep -qw overlay || return 0
+    # A running firewalld overlooks a copy that others make, and would delete the service from its zones. A change has it make one.
+    firewall-cmd --quiet --permanent --service overlay --set-short overlay 2>/dev/null || true
+    [ -e $kept ] || { mkdir -p /etc/firewalld/services && cp $packaged $kept; } || return
+    echo "overlay: firewalld uses the service 'overlay', so it stays as $kept; delete that file when no rule names it." >&2
+}
+
 # Docker would wait 45 s for the missing driver at each start. Networks that containers need stay for a new installation.
 remove_unused_networks() {
     [ -d /run/overlay ] || return 0

@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod firewalld;
 mod saved;
 
 use std::{env, time::Duration};

@@ -118,10 +118,11 @@ impl RootfsBuilder {
             "iptables",
             "fail2ban",
             "firewalld",
+            "rpm",
             "ufw",
         ];
         let units = "docker.service docker.socket fail2ban firewalld ufw";
-        self.hosts_with("firewalls", "trixie", &packages, units)
+        self.hosts_with("firewalls-trixie", "trixie", &packages, units)
     }
 
     /// The directory of hosts with the default Docker and ufw, which do not start by themselves.

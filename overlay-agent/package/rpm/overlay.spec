@@ -58,6 +58,7 @@ options=/etc/modprobe.d/overlay.conf
 
 unit=overlay-agent.service
 if [ "$1" = 0 ]; then
+    keep_firewalld_service || exit 1
     if has_systemd; then
         stop_serving_docker
         systemctl stop $unit

@@ -287,14 +287,15 @@ impl Suite {
             }
             Self::Firewalls => {
                 let debian = RootfsBuilder(tooling.install());
-                let trixie = debian.hosts_with_firewalls()?;
+                let (trixie, packages) = (debian.hosts_with_firewalls()?, under_test(settings)?);
                 // This machine has Debian 12.
                 let trees = ["/".into(), trixie.clone(), debian.hosts_with_docker("sid")?];
                 needs.files.extend([
                     ("OVERLAY_NFT_TREES", env::join_paths(trees)?.into()),
                     ("OVERLAY_FIREWALLS_TREE", trixie),
                     ("OVERLAY_UFW_TREE", debian.hosts_with_ufw()?),
-                    ("OVERLAY_PACKAGE", under_test(settings)?.deb),
+                    ("OVERLAY_PACKAGE", packages.deb),
+                    ("OVERLAY_RPM", packages.rpm),
                     ("OVERLAY_IMAGE", debian.image()?),
                 ]);
             }
