@@ -103,6 +103,8 @@ pub(crate) struct Records {
     pub(crate) compare_swarm: Notify,
     /// Asks the next comparison to form the cluster. Not on disk.
     pub(crate) wants_cluster: AtomicBool,
+    /// Whether the last comparison found that this worker has been invited to the cluster. Not on disk.
+    pub(crate) is_invited: AtomicBool,
     /// When the last finished comparison began. Not on disk.
     pub(crate) swarm_compared: watch::Sender<Option<Instant>>,
     /// Docker networks that cannot be linked to a network of the cluster, each with the reason. Sent whenever a network has found its
@@ -139,6 +141,7 @@ impl Records {
             bridges: RecordSet::open(directory.join("bridges"))?,
             compare_swarm: Notify::new(),
             wants_cluster: AtomicBool::default(),
+            is_invited: AtomicBool::default(),
             swarm_compared: watch::Sender::default(),
             conflicts: watch::Sender::default(),
             engine_error: watch::Sender::default(),

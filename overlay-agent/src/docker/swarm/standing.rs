@@ -26,6 +26,10 @@ impl Standing {
         self.0.lock().is_manager
     }
 
+    pub(super) fn is_invited(&self) -> bool {
+        self.0.lock().is_invited
+    }
+
     /// Why this worker could not accept its last invitation.
     pub(super) fn failure(&self) -> Option<ApiError> {
         self.0.lock().failure.clone()

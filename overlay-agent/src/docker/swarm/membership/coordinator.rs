@@ -21,6 +21,7 @@ use tracing::info;
 use super::{
     Failure, INVITATIONS, admission,
     invitation::Answer,
+    pace::{Heard, Pace},
     plan::{Action, Nodes},
     record::{Admission, Autolock, Record},
     rotate_token,
@@ -49,13 +50,20 @@ const SUBNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(250, 112, 0, 0), 16);
 pub(super) struct Memory {
     /// Since when the present invitations are known.
     inviting: Option<Instant>,
-    /// Since when the agents of Docker's nodes are silent.
-    silent: BTreeMap<String, Instant>,
+    /// The workers that need an invitation, by Docker's identifiers.
+    guests: BTreeMap<String, Guest>,
     /// Nodes that were connected to a manager. After a rebuild from an old copy, a node may gossip but trust no manager.
     connected: BTreeSet<NodeId>,
     /// Whether the leader was last told of any invited secret.
     has_invited: bool,
     pub(super) rotation: Rotation,
+}
+
+struct Guest {
+    silent_since: Instant,
+    pace: Pace,
+    /// Why it could not join at its last attempt. Docker forgets that during a pause.
+    failure: Option<String>,
 }
 
 pub(super) struct Coordinator<'a> {
@@ -91,7 +99,9 @@ impl Coordinator<'_> {
             }
         }
         self.note_connected().await;
-        let is_inviting = self.invite().await?;
+        let invited = self.invite().await;
+        self.report_failures();
+        let is_inviting = invited?;
         let key = match (has_autolock, record.autolock) {
             (true, None) => Some(Key::new(rand::random())),
             (false, Some(Autolock::Docker)) => None,
@@ -125,7 +135,7 @@ impl Coordinator<'_> {
         }
     }
 
-    /// The workers of Docker's swarm that need an invitation, and can get one.
+    /// The workers of Docker's swarm that need an invitation, and can get one now.
     fn guests(&mut self) -> Vec<EngineNode> {
         let nodes = self.nodes;
         let mut guests = nodes.dockers.clone();
@@ -136,13 +146,32 @@ impl Coordinator<'_> {
             });
             node.role == Role::Worker && node.plugin.is_some() && can_join && !is_there
         });
-        let silent = &mut self.memory.silent;
-        silent.retain(|id, _| guests.iter().any(|node| node.id == *id));
+        let (known, now) = (&mut self.memory.guests, Instant::now());
+        known.retain(|id, _| guests.iter().any(|node| node.id == *id));
         guests.retain(|node| {
-            let since = silent.entry(node.id.clone()).or_insert_with(Instant::now);
-            nodes.linked(node).is_none() || since.elapsed() > SILENCE
+            let guest = known.entry(node.id.clone()).or_insert_with(|| Guest {
+                silent_since: now,
+                pace: Pace::default(),
+                failure: None,
+            });
+            let is_due = nodes.linked(node).is_none() || now > guest.silent_since + SILENCE;
+            is_due && !guest.pace.is_paused(now)
         });
         guests
+    }
+
+    fn report_failures(&mut self) {
+        let port = self.access.local.control.port();
+        let problems = self.nodes.dockers.iter().filter_map(|node| {
+            let (name, error) = (&node.hostname, self.memory.guests.get(&node.id)?.failure.as_ref()?);
+            Some(Problem::new(
+                format!("node {name} of Docker's swarm could not join: {error}"),
+                format!(
+                    "let it reach the managers at TCP port {port}, upgrade it if it is older than them, or run `overlay doctor` there"
+                ),
+            ).outage())
+        });
+        self.problems.extend(problems);
     }
 
     /// Returns whether invitations are out.
@@ -179,6 +208,10 @@ impl Coordinator<'_> {
                 secrets.extend(self.invite_one(node, &network, &services).await?);
             }
             self.let_in(secrets).await?;
+            services.retain(|service| guests.iter().all(|it| service_name(it) != service.name));
+            for service in &services {
+                self.engine.remove_service(&service.id).await?;
+            }
             return Ok(true);
         }
         self.let_in(BTreeSet::new()).await?;
@@ -214,7 +247,7 @@ impl Coordinator<'_> {
         network: &EngineNetwork,
         services: &[EngineService],
     ) -> Result<Vec<Fingerprint>, Failure> {
-        let name = format!("{INVITATIONS}-{}", node.id);
+        let name = service_name(node);
         let Some(service) = services.iter().find(|service| service.name == name) else {
             info!(node = node.hostname, "inviting a node of Docker's swarm");
             self.engine
@@ -233,6 +266,16 @@ impl Coordinator<'_> {
                 None => failed = Some(task),
             }
         }
+        if let (Some(guest), Some(last)) = (self.memory.guests.get_mut(&node.id), tasks.last()) {
+            let heard = match Answer::read(&last.error) {
+                Some(Answer::Asks(_)) => Heard::Asks,
+                Some(Answer::Joined(_)) | None => Heard::Outcome,
+            };
+            guest.pace.note(heard, Instant::now());
+            guest.failure = failed
+                .filter(|_| answers.is_empty())
+                .map(|task| task.error.clone());
+        }
         // A node may name any identifier, so one that is linked already is not taken over.
         let mut members = self.nodes.ours.iter().map(|ours| &ours.member);
         if let Some(member) =
@@ -240,20 +283,13 @@ impl Coordinator<'_> {
         {
             info!(node = node.hostname, "linking a node to Docker's swarm");
             self.access.link(member.id, &node.id).await?;
-        } else if let Some(task) = failed.filter(|_| answers.is_empty()) {
-            self.problems.push(Problem::new(
-                format!(
-                    "node {} of Docker's swarm could not join: {}",
-                    node.hostname, task.error
-                ),
-                format!(
-                    "let it reach the managers at TCP port {}, upgrade it if it is older than them, or run `overlay doctor` there",
-                    self.access.local.control.port()
-                ),
-            ).outage());
         }
         Ok(secrets)
     }
+}
+
+fn service_name(node: &EngineNode) -> String {
+    format!("{INVITATIONS}-{}", node.id)
 }
 
 fn change(member: &Member, action: Action) -> Change {

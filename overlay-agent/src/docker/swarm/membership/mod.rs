@@ -4,6 +4,7 @@ mod coordinator;
 mod invitation;
 mod leases;
 mod manager;
+mod pace;
 mod plan;
 mod record;
 mod recovery;
@@ -127,6 +128,11 @@ pub(in crate::docker) async fn run(
         let is_busy = membership.compare().await;
         let problems = std::mem::take(&mut membership.problems);
         driver.agent.problems.set(Kind::Node, problems);
+        let is_invited = driver.standing.is_invited();
+        driver
+            .records
+            .is_invited
+            .store(is_invited, Ordering::Relaxed);
         driver.records.swarm_compared.send_replace(Some(began));
         tokio::select! {
             () = sleep(if is_busy { BUSY_INTERVAL } else { INTERVAL }) => {}
