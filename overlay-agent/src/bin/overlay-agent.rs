@@ -83,7 +83,11 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Install and enable the plugin through which Docker Swarm uses this agent
-    EnablePlugin,
+    EnablePlugin {
+        /// Exit with this status if nothing had to be changed; `overlay setup` uses this
+        #[arg(long, hide = true, value_name = "STATUS", default_value_t = 0)]
+        if_unchanged: u8,
+    },
     /// Remove the plugin for Docker Swarm, unless a network uses it
     DisablePlugin,
     /// Remove all endpoints, devices, eBPF programs and files created by the agent
@@ -133,7 +137,12 @@ fn main() -> ExitCode {
     let format = arguments.log_format;
     log::start(filter, format);
     let done = match &arguments.command {
-        Some(Command::EnablePlugin) => change_plugin(arguments, overlay_agent::enable_plugin),
+        &Some(Command::EnablePlugin { if_unchanged }) => {
+            match change_plugin(arguments, overlay_agent::enable_plugin) {
+                Ok(false) => return if_unchanged.into(),
+                changed => changed.map(drop),
+            }
+        }
         Some(Command::DisablePlugin) => change_plugin(arguments, overlay_agent::disable_plugin),
         Some(Command::Uninstall { force, keep_data }) => {
             let extent = match (force, keep_data) {
@@ -276,10 +285,10 @@ async fn run_until_signalled(settings: Settings) -> anyhow::Result<()> {
     }
 }
 
-fn change_plugin(
+fn change_plugin<T>(
     arguments: Arguments,
-    change: impl FnOnce(&Settings, &dyn Fn(&str)) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
+    change: impl FnOnce(&Settings, &dyn Fn(&str)) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     require_root()?;
     let file = arguments.config.as_deref();
     let settings = Settings::load(file, arguments.data_dir, arguments.run_dir)?;

@@ -14,7 +14,9 @@ use tokio::{
 };
 
 use super::{
-    diagnose, fail, failure,
+    diagnose,
+    earlier::Received,
+    fail, failure,
     joining::{self, NAME},
     ok, some_of,
 };
@@ -131,8 +133,11 @@ async fn ask(access: &Access, node: &Member, observed: &OnceCell<Vec<NodeInfo>>)
         return vec![fail(NAME, "not checked: it is down", remedy)];
     }
     let question = Question::Findings(rand::random());
-    if let Some(findings) = access.questions.ask_until_done(node.id, question).await {
-        return findings;
+    let asking = access
+        .questions
+        .ask_until_done::<Vec<Received>>(node.id, question);
+    if let Some(findings) = asking.await {
+        return findings.into_iter().map(Check::from).collect();
     }
     let nodes = observed.get_or_init(|| observed_nodes(access)).await;
     let described = nodes.iter().find(|it| it.id == node.id);

@@ -1,17 +1,21 @@
 //! How far the nodes of Docker Swarm have come in joining the cluster. `overlay setup` shows that, and `doctor` waits for it, because a
 //! joining node looks like a broken one.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
+use futures_util::future::join_all;
 use overlay_api::{
     ApiError,
     types::{Check, CheckVerdict, NodeState, SetupProgress},
 };
-use overlay_docker::engine::{Engine, EngineError, EngineNode};
+use overlay_docker::engine::{Engine, EngineError, EngineNode, LocalNode};
 use overlay_model::{Member, Role};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
 
-use super::{fail, ok, warn};
+use super::{fail, ok, problems, warn};
 use crate::{
     agent::{
         Agent,
@@ -19,6 +23,7 @@ use crate::{
     },
     clock::unix_time,
     member::Access,
+    problems::Kind,
     status::nodes::{members, state},
 };
 
@@ -31,6 +36,9 @@ const SETTLING_S: u64 = 10;
 const PATIENCE: Duration = Duration::from_secs(15);
 
 const INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a manager may take to accept a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn refused(error: &EngineError) -> ApiError {
     ApiError::unavailable(overlay_model::chain(error))
@@ -71,8 +79,52 @@ pub(crate) async fn set_up(agent: &Agent) -> Result<SetupProgress, ApiError> {
             }
         }
         progress.is_inviting = invitations.is_some();
+    } else {
+        progress.nodes.extend(own_stage(agent, &own).await);
     }
     Ok(progress)
+}
+
+/// How far this worker has come. `None` as long as nothing shows that the managers have formed a cluster.
+async fn own_stage(agent: &Agent, own: &LocalNode) -> Option<Check> {
+    const ASK_A_MANAGER: &str = "run `overlay doctor` on a manager";
+    if let Ok(access) = agent.access() {
+        let mut managers = members(&access);
+        managers.retain(|(it, _)| it.role == Role::Manager);
+        let is_heard = |(it, _): &(Member, bool)| state(&access, it.id) == NodeState::Ready;
+        if managers.iter().any(is_heard) {
+            return Some(ok(NAME, "this node has joined"));
+        }
+        let port = access.local.gossip.port();
+        return Some(warn(
+            NAME,
+            "this node has joined, but no manager answers its gossip",
+            format!(
+                "start the agent on a manager, and open port {port} between the nodes for UDP and TCP"
+            ),
+        ));
+    }
+    if agent.is_resuming() {
+        let detail = "this node has not resumed its membership yet";
+        return Some(warn(NAME, detail, "run `overlay doctor`"));
+    }
+    let mut listed = agent.problems.all().into_iter();
+    if let Some(failure) = listed.find(|it| it.kind == Kind::Node && it.problem.is_outage) {
+        return problems::check(failure);
+    }
+    let records = agent.docker.as_ref()?;
+    if records.is_invited.load(Ordering::Relaxed) {
+        return Some(warn(NAME, "this node is joining", ASK_A_MANAGER));
+    }
+    // Unlike the managers' port, that of the gossip is never Docker's.
+    let port = agent.lifecycle().ok()?.effective_settings().gossip_port;
+    let connecting = own.managers.values().map(|manager| async move {
+        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect((*manager, port))).await;
+        matches!(connected, Ok(Ok(_)))
+    });
+    let has_cluster = join_all(connecting).await.contains(&true);
+    let detail = "the managers have not invited this node yet";
+    has_cluster.then(|| warn(NAME, detail, ASK_A_MANAGER))
 }
 
 /// Docker's nodes, once none is joining or the time is up. Only Docker's managers know them.

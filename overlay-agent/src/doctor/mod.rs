@@ -9,6 +9,7 @@ mod cluster;
 mod datapath;
 mod direct_routing;
 mod docker_swarm;
+mod earlier;
 mod encryption;
 pub(crate) mod engine;
 mod gateway;
@@ -352,22 +353,13 @@ fn docker_records(damaged: &[String]) -> Option<Check> {
 }
 
 fn ok(name: &str, detail: impl Into<String>) -> Check {
-    Check {
-        node: None,
-        name: name.to_owned(),
-        verdict: CheckVerdict::Ok,
-        detail: detail.into(),
-        remedy: None,
-    }
+    Check::new(CheckVerdict::Ok, name, detail.into())
 }
 
 fn warn(name: &str, detail: impl Into<String>, remedy: impl Into<String>) -> Check {
     Check {
-        node: None,
-        name: name.to_owned(),
-        verdict: CheckVerdict::Warn,
-        detail: detail.into(),
         remedy: Some(remedy.into()),
+        ..Check::new(CheckVerdict::Warn, name, detail.into())
     }
 }
 

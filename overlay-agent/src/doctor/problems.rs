@@ -1,11 +1,9 @@
 //! The agent's list of problems, and the test of the paths that adds to it.
 
-use std::time::Duration;
-
-use overlay_api::types::Check;
+use overlay_api::types::{Check, CheckKind};
 use overlay_model::count;
 
-use super::{cluster::duration, finding, ok, some_of, warn};
+use super::{finding, ok, some_of, warn};
 use crate::{
     member::paths::Tested,
     problems::{Kind, Listed, Problem},
@@ -13,9 +11,6 @@ use crate::{
 
 pub(super) const DOCKER: &str = "docker";
 pub(super) const PATHS: &str = "paths";
-
-/// From this age on, a problem's line has it.
-const OLD: Duration = Duration::from_mins(1);
 
 pub(super) fn check(
     Listed {
@@ -25,14 +20,11 @@ pub(super) fn check(
     }: Listed,
 ) -> Option<Check> {
     let Problem {
-        mut detail,
+        detail,
         remedy,
         is_outage,
         ..
     } = problem;
-    if since.elapsed() >= OLD {
-        detail = format!("{detail} (for {})", duration(since.elapsed().as_secs()));
-    }
     let (name, is_outage) = match kind {
         Kind::Path => (PATHS, true),
         Kind::DataPlane => ("data plane", true),
@@ -47,7 +39,10 @@ pub(super) fn check(
         // The checks of the cluster ask the managers themselves.
         Kind::Managers => return None,
     };
-    Some(finding(is_outage, name, detail, remedy))
+    Some(Check {
+        age_s: Some(since.elapsed().as_secs()),
+        ..finding(is_outage, name, detail, remedy)
+    })
 }
 
 /// The paths without a problem, and those that could not be tested.
@@ -62,9 +57,10 @@ pub(super) fn paths(
     let untested = (!silent.is_empty()).then(|| {
         warn(
             PATHS,
-            format!("{}: the paths to and from {}", Check::NOT_TESTED, some_of(silent)),
+            format!("not tested: the paths to and from {}", some_of(silent)),
             "check that a current agent runs there, and that the gossip's UDP port is open in both directions",
         )
+        .of_kind(CheckKind::UntestedPath)
     });
     let without_echo = (!without_echo.is_empty()).then(|| {
         warn(

@@ -1,4 +1,5 @@
-//! Locks on directories and on the network namespace: one agent each, and none during `uninstall`.
+//! Locks on directories and on the network namespace: one agent each, and none during `uninstall`. Commands that change the plugin
+//! take turns.
 
 use std::{
     fs::{File, OpenOptions, TryLockError},
@@ -55,6 +56,19 @@ impl LockFile {
             }),
             Err(TryLockError::Error(source)) => Err(failed("lock")(source).into()),
         }
+    }
+
+    /// Locks the directory itself, which leaves no file behind, and does not concern the holder of a lock file in it. Calls `waiting`
+    /// before it waits for another process.
+    pub(crate) fn wait_for(directory: &Path, waiting: impl FnOnce()) -> Result<Self, FileError> {
+        let failed = |operation| FileError::of(operation, directory);
+        overlay_files::create_directory(directory).map_err(failed("create"))?;
+        let lock = File::open(directory).map_err(failed("open"))?;
+        if lock.try_lock().is_err() {
+            waiting();
+            lock.lock().map_err(failed("lock"))?;
+        }
+        Ok(Self { _lock: lock })
     }
 }
 

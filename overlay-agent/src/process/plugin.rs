@@ -13,6 +13,7 @@ use overlay_model::chain;
 use serde_json::{Value, json};
 use tracing::warn;
 
+use super::lock::LockFile;
 use crate::{
     agent::docker::{
         joining::INVITATIONS,
@@ -46,10 +47,12 @@ pub(super) fn is_expected(settings: &Settings) -> bool {
     is_running
 }
 
-/// Installs the plugin, in place of one with an agent inside. Does nothing that is done already. Reports each step.
-pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
+/// Installs the plugin, in place of one with an agent inside. Does nothing that is done already. Reports each step, and
+/// returns whether it has changed anything.
+pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<bool> {
     run("systemctl", &["cat", UNIT])
         .context("the agent must be a systemd service; install the package")?;
+    let _turn = take_turn(settings, report)?;
     let docker = |arguments: &[&str]| docker(settings, arguments);
     if let Err(refusal) = check_engine(&docker(&["version", "--format={{.Server.Version}}"])?) {
         bail!("{}; {}", refusal.error, refusal.help.unwrap_or_default());
@@ -100,7 +103,8 @@ pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
             is_installed = false;
         }
     }
-    if !is_installed || !is_enabled(&settings.data_dir) {
+    let needs_restart = !is_installed || !is_enabled(&settings.data_dir);
+    if needs_restart {
         report("restarting the agent as the driver for Docker's swarm");
         write_plugin_marker(&settings.data_dir)?;
         run("systemctl", &["enable", UNIT])?;
@@ -120,15 +124,17 @@ pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
         fs::remove_dir_all(&directory)
             .with_context(|| format!("could not remove {}", directory.display()))?;
     }
-    if docker(&["plugin", "inspect", "--format={{.Enabled}}", &name])? != "true" {
+    let is_off = docker(&["plugin", "inspect", "--format={{.Enabled}}", &name])? != "true";
+    if is_off {
         docker(&["plugin", "enable", &name])?;
     }
     report(&format!("Docker's swarm can use the network driver {name}"));
-    Ok(())
+    Ok(needs_restart || is_off)
 }
 
 /// Removes the plugin, unless a network uses it. Does nothing that is done already. Reports each step.
 pub fn disable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
+    let _turn = take_turn(settings, report)?;
     let docker = |arguments: &[&str]| docker(settings, arguments);
     let name = format!("{DRIVER}:latest");
     let plugins = docker(&["plugin", "ls", "--format={{.Name}}"])?;
@@ -165,6 +171,12 @@ pub fn disable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> 
         "Docker's swarm cannot use the network driver {name} on this host"
     ));
     Ok(())
+}
+
+/// Each step depends on what an earlier one has found, so only one command at a time may change the plugin.
+fn take_turn(settings: &Settings, report: &dyn Fn(&str)) -> Result<LockFile> {
+    let waiting = || report("waiting for another command that changes the plugin");
+    Ok(LockFile::wait_for(&settings.run_dir, waiting)?)
 }
 
 fn docker(settings: &Settings, arguments: &[&str]) -> Result<String> {

@@ -27,6 +27,7 @@ mod release;
 mod rules;
 mod secrets;
 mod settings;
+mod setup;
 mod silence;
 mod tasks;
 mod troubles;

@@ -104,20 +104,25 @@ fn setup_names_the_port_that_is_still_closed() {
     }
     scene.sh(A, "ufw prepend deny 2378/tcp");
     scene.sh(C, "ufw prepend deny 7947; ufw prepend deny 4788/udp");
-    for place in [B, C] {
-        scene.sh(place, &readme.says(SETUP));
-    }
+    thread::scope(|scope| {
+        scope.spawn(|| scene.sh(B, &readme.says(SETUP)));
+        scene.sh(C, &readme.says(SETUP));
+    });
 
-    for (place, port, limit) in [(A, "2378/tcp", 50), (C, "7947", 40), (C, "4788/udp", 30)] {
-        let script = format!("{SETUP} --timeout {limit}s");
-        let mut shell = scene.0[A].command(&["bash", "-c", &script]);
-        let finished = process::capture(&mut shell).expect("a shell");
+    // The second limit includes a pause of the invitations.
+    for (place, port, limit) in [(A, "2378/tcp", 50), (C, "7947", 75), (C, "4788/udp", 30)] {
+        for (asking, limit) in [(A, limit), (C, 1)] {
+            let script = format!("{SETUP} --timeout {limit}s");
+            let mut shell = scene.0[asking].command(&["bash", "-c", &script]);
+            let finished = process::capture(&mut shell).expect("a shell");
 
-        let (_, verdict) = finished.stdout.split_once('✗').expect(&finished.stdout);
-        assert!(verdict.contains(&port[..4]), "{}", finished.stdout);
-        assert_eq!(finished.status.code(), Some(1));
+            let (_, verdict) = finished.stdout.split_once('✗').expect(&finished.stdout);
+            assert!(verdict.contains(&port[..4]), "{}", finished.stdout);
+            assert_eq!(finished.status.code(), Some(1));
+        }
         scene.sh(place, &format!("ufw delete deny {port}"));
     }
 
     scene.sh(A, SETUP);
+    scene.sh(C, SETUP);
 }

@@ -237,7 +237,7 @@ fn listed<T: ToString>(all: impl IntoIterator<Item = T>, last: &str) -> String {
 }
 
 /// Formats a duration in a single unit.
-pub(super) fn duration(seconds: u64) -> String {
+fn duration(seconds: u64) -> String {
     const MINUTE: u64 = 60;
     const HOUR: u64 = 60 * MINUTE;
     const DAY: u64 = 24 * HOUR;

@@ -15,7 +15,7 @@ mod tests;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
-use overlay_api::types::Check;
+use overlay_api::types::{Check, CheckKind};
 use overlay_kernel::{netlink::Socket, xfrm::ESP_PORT};
 use overlay_model::{PortKey, TransitPools, transit_address};
 
@@ -67,6 +67,7 @@ struct Requirement<'a> {
     /// What it is part of, as a noun in the plural.
     traffic: String,
     remedy: String,
+    kind: CheckKind,
     packet: Packet<'a>,
 }
 
@@ -98,11 +99,8 @@ pub(crate) fn firewall(
     requirements.extend(underlay.requirements(shared, cluster));
     let checks = requirements.into_iter().filter_map(|it| {
         let rule = doubts.dropping(rules.verdict(&it.packet), &it.traffic, &it.packet)?;
-        Some(warn(
-            NAME,
-            format!("{}: packets are dropped by {rule}", it.impact),
-            it.remedy,
-        ))
+        let detail = format!("{}: packets are dropped by {rule}", it.impact);
+        Some(warn(NAME, detail, it.remedy).of_kind(it.kind))
     });
     let mut checks: Vec<Check> = checks.collect();
     checks.extend(forward::checks(
@@ -400,6 +398,7 @@ fn container_requirements(
             impact: "this host cannot reach its containers or published ports at 127.0.0.1",
             traffic: "this host's connections to its containers".to_owned(),
             remedy: allow(&selector),
+            kind: CheckKind::Other,
             packet,
         }));
         let dns = &shared.settings.dns;
@@ -411,6 +410,7 @@ fn container_requirements(
             impact: "containers cannot resolve names",
             traffic: "DNS queries of containers".to_owned(),
             remedy: allow(&format!("iifname {GATEWAY_NAME} udp dport {}", dns.port)),
+            kind: CheckKind::Other,
             packet: Packet {
                 protocol: "udp",
                 port: Some(dns.port),
@@ -457,8 +457,9 @@ impl Underlay {
         };
         let requirement = |impact, protocol, port: Option<u16>| Requirement {
             impact,
+            kind: port.map_or(CheckKind::Other, |_| CheckKind::ClosedPort),
             remedy: match port {
-                Some(port) => format!("{} {port}/{protocol} to the other nodes", Check::OPEN_PORT),
+                Some(port) => format!("open port {port}/{protocol} to the other nodes"),
                 None => format!("allow IP protocol {protocol} from the other nodes"),
             },
             traffic: match port {

@@ -303,7 +303,7 @@ impl Lifecycle {
     }
 
     /// The configured addresses and ports, adjusted to avoid those of Docker's swarm.
-    fn effective_settings(&self) -> SwarmSettings {
+    pub(crate) fn effective_settings(&self) -> SwarmSettings {
         if self.context.settings.docker.is_there() {
             docker_defaults::avoid_docker_ports(self.swarm.clone())
         } else {

@@ -16,6 +16,20 @@ pub enum CheckVerdict {
     Fail,
 }
 
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum CheckKind {
+    /// A node took no part in the test of the paths.
+    UntestedPath,
+    /// The host's firewall closes one of the cluster's ports.
+    ClosedPort,
+    /// Everything else, also the kinds of later releases.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Check {
@@ -25,28 +39,46 @@ pub struct Check {
     /// What was checked.
     pub name: String,
     pub verdict: CheckVerdict,
-    /// What was found.
+    /// What was found, for programs.
+    #[serde(default)]
+    pub kind: CheckKind,
+    /// What was found, for people.
     pub detail: String,
     /// The remedy, unless the verdict is `ok`.
     pub remedy: Option<String>,
+    /// For one of the agent's unresolved problems: how long it has lasted, seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub age_s: Option<u64>,
 }
 
 impl Check {
     /// The check that lists the services on both drivers. It passes, but only appears during a move, when users look for it.
     pub const HALF_MOVED: &str = "half moved";
 
-    /// How the detail begins if a node took no part in the test of the paths.
-    pub const NOT_TESTED: &str = "not tested";
+    /// A check that has no remedy, and no special kind.
+    pub fn new(verdict: CheckVerdict, name: &str, detail: String) -> Self {
+        Self {
+            node: None,
+            name: name.to_owned(),
+            verdict,
+            kind: CheckKind::Other,
+            detail,
+            remedy: None,
+            age_s: None,
+        }
+    }
 
-    /// How the remedy begins if the host's firewall closes one of the cluster's ports.
-    pub const OPEN_PORT: &str = "open port";
+    #[must_use]
+    pub fn of_kind(self, kind: CheckKind) -> Self {
+        Self { kind, ..self }
+    }
 
     /// Whether a new installation is not ready. On a running one, an untested path and a port that most packets bypass only warn.
     pub fn stops_setup(&self) -> bool {
-        let remedy = self.remedy.as_deref().unwrap_or_default();
-        self.verdict == CheckVerdict::Fail
-            || self.detail.starts_with(Self::NOT_TESTED)
-            || remedy.starts_with(Self::OPEN_PORT)
+        match self.kind {
+            CheckKind::UntestedPath | CheckKind::ClosedPort => true,
+            CheckKind::Other => self.verdict == CheckVerdict::Fail,
+        }
     }
 }
 
@@ -84,7 +116,8 @@ pub struct SetupProgress {
     pub is_manager: bool,
     /// Whether this host is part of the cluster.
     pub is_member: bool,
-    /// Each node of Docker Swarm: `ok` if it has joined, `warn` while it is joining, and `fail` if it needs help.
+    /// Each node of Docker Swarm: `ok` if it has joined, `warn` while it is joining, and `fail` if it needs help. A worker only
+    /// lists itself, and only once it has seen that there is a cluster.
     pub nodes: Vec<Check>,
     /// Whether Docker still has the temporary network through which workers are invited.
     pub is_inviting: bool,

@@ -100,7 +100,7 @@ pub(super) async fn answer(
     let inspecting = format.clone().unwrap_or(Format::Json);
     let format = format.unwrap_or(Format::Table);
     Ok(match verb {
-        Verb::Setup { timeout } => setup::setup(client, timeout, stdout.columns()).await?,
+        Verb::Setup { timeout } => setup::setup(client, timeout, &format, stdout.columns()).await?,
         Verb::Run(typed) => Answer {
             code: run(client, typed.try_into()?).await?,
             ..Answer::default()
@@ -256,11 +256,8 @@ async fn doctor(
     let checks = match client.send(Diagnose { all_nodes }).await {
         Ok(checks) => checks,
         Err(error @ ClientError::NotRunning { .. }) => vec![Check {
-            node: None,
-            name: "agent".to_owned(),
-            verdict: CheckVerdict::Fail,
-            detail: error.to_string(),
             remedy: error.help().map(|start| format!("{start}. {LEFT_PORTS}")),
+            ..Check::new(CheckVerdict::Fail, "agent", error.to_string())
         }],
         Err(error) => return Err(error.into()),
     };

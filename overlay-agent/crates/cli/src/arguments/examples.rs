@@ -3,7 +3,8 @@
 pub(super) const SETUP: &str = "\
 Examples:
   overlay setup                 # on every node, in any order; it can be repeated
-  overlay setup --timeout 10m   # on a manager: wait longer for the other nodes";
+  overlay setup --timeout 10m   # on a manager: wait longer for the other nodes
+  overlay setup --format json   # for scripts: the checks, and whether anything has changed";
 
 pub(super) const DOCTOR: &str = "\
 Examples:

@@ -103,7 +103,7 @@ pub(super) enum Verb {
     /// Set up this node of Docker Swarm; on a manager, also form the cluster and check all nodes
     #[command(after_help = examples::SETUP)]
     Setup {
-        /// How long a manager waits for the other nodes
+        /// How long to wait until this node works, and on a manager all nodes
         #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = time_limit)]
         timeout: Duration,
     },

@@ -4,7 +4,11 @@ use std::collections::BTreeSet;
 
 use overlay_api::types::{Check, CheckVerdict};
 
+use super::quantity::duration;
 use crate::plain::{self, fill, plain};
+
+/// From this age on, in seconds, a problem's line has it.
+const OLD_S: u64 = 60;
 
 /// A line for each check, its remedy below it, and a summary.
 pub(crate) fn checks(checks: &[Check], columns: usize) -> String {
@@ -58,10 +62,10 @@ fn lines<'c>(checks: impl Iterator<Item = &'c Check> + Clone, columns: usize) ->
     let width = width.unwrap_or_default();
     let mut lines = Vec::new();
     for check in checks {
-        let (mark, name, detail) = (mark(check.verdict), title(check), &check.detail);
+        let (mark, name, detail) = (mark(check.verdict), title(check), detail(check));
         lines.push(paragraph(
             &format!("{mark} {name:<width$}  "),
-            detail,
+            &detail,
             columns,
         ));
         if let Some(remedy) = &check.remedy {
@@ -69,6 +73,13 @@ fn lines<'c>(checks: impl Iterator<Item = &'c Check> + Clone, columns: usize) ->
         }
     }
     lines.concat()
+}
+
+fn detail(check: &Check) -> String {
+    match check.age_s.filter(|age| *age >= OLD_S) {
+        Some(age) => format!("{} (for {})", check.detail, duration(age)),
+        None => check.detail.clone(),
+    }
 }
 
 /// The text to the right of `head`. A long command moves left, so that the terminal does not break it.
@@ -116,16 +127,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_an_old_problem_shows_its_age() {
+        let aged = |age_s| Check {
+            age_s,
+            ..Check::new(CheckVerdict::Warn, "docker", "lost".to_owned())
+        };
+
+        let details = [None, Some(59), Some(90)].map(|age| detail(&aged(age)));
+
+        assert_eq!(details, ["lost", "lost", "lost (for 1m 30s)"]);
+    }
+
+    #[test]
     fn commands_stay_whole_and_labels_do_not_control_the_terminal() {
         let check = Check {
-            node: None,
-            name: "docker".to_owned(),
-            verdict: CheckVerdict::Warn,
-            detail: "invalid label \x1b[2J\n✓".to_owned(),
             remedy: Some(
                 "correct it, then run `docker ps -a` or `docker service update --force web` again"
                     .to_owned(),
             ),
+            ..Check::new(
+                CheckVerdict::Warn,
+                "docker",
+                "invalid label \x1b[2J\n✓".to_owned(),
+            )
         };
 
         let expected = "\

@@ -22,6 +22,7 @@ async fn doctor_marks_verdicts() {
     });
     let port = json!({
         "name": "port", "verdict": "fail", "detail": "4789 is taken", "remedy": "stop what uses it",
+        "kind": "other",
     });
     let healthy = replying::<Diagnose>(json!([kernel, netkit]));
     let ill = replying::<Diagnose>(json!([kernel, netkit, port]));
