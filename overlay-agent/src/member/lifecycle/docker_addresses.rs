@@ -66,7 +66,7 @@ fn has_own_address(configured: &SwarmSettings) -> bool {
 }
 
 /// Whether a data-path address that the host lacks may be that of NAT, rather than one that is missing.
-pub(super) fn may_be_translated(docker: &DockerNode, configured: &SwarmSettings) -> bool {
+fn may_be_translated(docker: &DockerNode, configured: &SwarmSettings) -> bool {
     let has_had_it = || {
         let options = files::swarm_options(&docker.root).ok();
         options.is_none_or(|it| it.local == docker.advertise)
@@ -99,6 +99,24 @@ impl Lifecycle {
         }
         let restarted = self.restart(&mut member, &before, now).await;
         restarted.map_err(|error| ApiError::internal(&error))
+    }
+
+    /// The addresses of a host that rebuilds the cluster without being a member. It waits for a missing one: Docker's store may
+    /// be a copy, and the address that of its original.
+    pub(super) fn first_addresses(
+        &self,
+        requested: &Addresses,
+        docker: &DockerNode,
+    ) -> Result<NodeAddresses, ApiError> {
+        let selected = addresses::select(requested, &self.effective_settings(), None, None)?;
+        if selected.behind.is_some() && !may_be_translated(docker, &self.swarm) {
+            let address = selected.data_path;
+            let error = format!("Docker's address {address} is not assigned to this host");
+            return Err(ApiError::unavailable(error).with_help(
+                "bring up the interface or VPN that has it; or, on another host, run `docker swarm init --force-new-cluster`",
+            ));
+        }
+        Ok(selected)
     }
 
     /// What Docker has last said about this member. `None` if it does not follow Docker Swarm.

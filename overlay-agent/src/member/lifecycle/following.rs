@@ -16,9 +16,7 @@ use overlay_docker::files;
 use overlay_model::{Availability, ClusterView, NodeId, chain};
 use tracing::{info, warn};
 
-use super::{
-    Lifecycle, docker_addresses::may_be_translated, relocate::configured, restore::new_node,
-};
+use super::{Lifecycle, relocate::configured, restore::new_node};
 use crate::member::{
     addresses::{self, NodeAddresses},
     advice, greeting,
@@ -161,14 +159,7 @@ impl Lifecycle {
         };
         let node_addresses = match &before {
             Some(saved) => NodeAddresses::of(saved),
-            None if may_be_translated(&request.docker, &self.swarm) => {
-                addresses::select(&request.addresses, &self.effective_settings(), None, None)?
-            }
-            None => addresses::select_untranslated(
-                &request.addresses,
-                &self.effective_settings(),
-                None,
-            )?,
+            None => self.first_addresses(&request.addresses, &request.docker)?,
         };
         let mut newest = request.copy;
         let has_log = self.disk().has_log();
