@@ -9,7 +9,7 @@ use overlay_tests::{
     Service, Swarm, eventually, interrupt,
     service::{PORT, bring_back, cut_off},
     swarm::{AGREED, await_reply},
-    traffic::Flood,
+    traffic::{Flood, PingCount, ping},
 };
 
 /// Long enough for the other nodes to declare it dead.
@@ -90,4 +90,38 @@ fn a_connection_to_a_service_with_rules_survives_a_pause_and_ends_with_its_host(
     cut_off(&swarm, 1).expect("a cut");
     let error = client.read(&mut [0]).expect_err("an end");
     assert_eq!(error.kind(), ErrorKind::ConnectionAborted);
+}
+
+#[test]
+fn without_icmp_a_stopped_agents_host_stays_until_only_a_firewall_answers() {
+    let mut swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
+    swarm.network("blue", &[]).expect("a network");
+    Service::create(&swarm, "web", &["--network", "blue"]).expect("a service");
+    let (_task, eth0) = swarm
+        .guest_with(1, "blue", "task", &["--service=web"])
+        .expect("a task");
+    let (client, _) = swarm.guest(0, "blue", "client").expect("a container");
+    let task = eth0.addresses()[0];
+    await_reply(&client, task, AGREED).expect("a reply");
+    let filter = |swarm: &Swarm, rule: &str| {
+        let rules =
+            format!("table ip cut {{ chain c {{ type filter hook input priority 0; {rule}; }}; }}");
+        swarm[1].namespace().exec("nft", &[&rules]).expect("a rule");
+    };
+
+    filter(&swarm, "icmp type echo-request drop");
+    let flood = Flood::start(client.namespace(), task, Duration::from_millis(20)).expect("a flood");
+    swarm.host_mut(1).stop_agent().expect("stopped");
+    await_missed(&swarm);
+    // Longer than a host may miss its probes.
+    interrupt::pause(Duration::from_secs(3)).expect("no interruption");
+    let count = flood.stop().expect("the flood's end");
+    assert!(count.is_complete(), "{count:?}");
+
+    let unlimited = swarm[1].namespace().sysctl("net.ipv4.icmp_ratemask", "0");
+    unlimited.expect("an error for each probe");
+    filter(&swarm, "tcp dport 7946 reject");
+    eventually(AGREED, "the task's route is gone", || {
+        !ping(client.namespace(), task, 1).is_ok_and(PingCount::is_complete)
+    });
 }

@@ -50,7 +50,6 @@ pub(super) fn paths(
     Tested {
         working,
         silent,
-        without_echo,
         others,
     }: &Tested,
 ) -> impl Iterator<Item = Check> {
@@ -61,13 +60,6 @@ pub(super) fn paths(
             "check that a current agent runs there, and that the gossip's UDP port is open in both directions",
         )
         .of_kind(CheckKind::UntestedPath)
-    });
-    let without_echo = (!without_echo.is_empty()).then(|| {
-        warn(
-            PATHS,
-            format!("no answer to ping from {}: if the agent stops there, the running tasks are cut off", some_of(without_echo)),
-            "allow ICMP echo in all firewalls between the nodes",
-        )
     });
     let parts = [
         (!working.is_empty())
@@ -81,5 +73,5 @@ pub(super) fn paths(
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
     let working = (!working.is_empty()).then(|| ok(PATHS, parts.join("; ")));
-    working.into_iter().chain(untested).chain(without_echo)
+    working.into_iter().chain(untested)
 }

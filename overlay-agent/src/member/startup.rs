@@ -9,7 +9,7 @@
 //! | `relay::send` | the controller's announcements | claims and subscriptions, to the gossip |
 //! | `controller` | [`SwarmEvent`]s, time | commands to the owner, announcements, lease requests |
 //! | `observed_addresses` | nodes that gossip from an unexpected address | more addresses at which to try managers |
-//! | `ping` | nodes that the gossip suspects, ICMP echo replies | hosts that are up although their agents do not respond |
+//! | `ping` | nodes that the gossip suspects, the answers of their hosts | hosts that are up although their agents do not respond |
 //! | `health` | the desired checks, time | [`SwarmEvent`]s, failure reasons |
 //! | `groups::announce` | the multicast groups of endpoints | claims, to the gossip |
 //! | `groups::follow` | the groups of other nodes, the view | commands to the owner |

@@ -301,10 +301,6 @@ fn closed_paths(scene: &Scene) {
             "udp dport { 4788, 7947 }",
             (Fail, "Docker counts b as ready", "open port 7947"),
         ),
-        (
-            "icmp type echo-request",
-            (Warn, "no answer to ping", "allow ICMP echo"),
-        ),
     ] {
         between_hosts(scene, packets, finding, || ());
     }

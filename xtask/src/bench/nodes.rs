@@ -151,7 +151,8 @@ impl Workers {
             format!("address add {ROUTER}/24 dev switch"),
             format!("route add local {SUBNET} dev lo"),
         ])?;
-        // A thousand gossips would starve each other here. The managers would ping for ever a host that has none.
+        // A thousand gossips would starve each other here. The managers would probe for ever a host that has none.
+        switch.ip(&["rule add ipproto tcp sport 7946 blackhole"])?;
         switch.sysctl("net.ipv4.icmp_echo_ignore_all", "1")?;
         for manager in swarm.hosts() {
             let route = format!("route add {SUBNET} via {ROUTER}");

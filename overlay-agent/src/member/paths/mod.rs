@@ -9,7 +9,7 @@ mod verdict;
 
 use std::{io, sync::Arc, time::Duration};
 
-use futures_util::future::{join, join_all};
+use futures_util::future::join_all;
 use overlay_gossip::{GossipHandle, NodeState};
 use overlay_model::{ClusterView, Member, NodeId};
 use tokio::{
@@ -23,10 +23,7 @@ use self::{
     probes::Sent,
     verdict::{Path, Tally},
 };
-use super::{
-    ping,
-    questions::{Question, Questions},
-};
+use super::questions::{Question, Questions};
 use crate::{
     problems::{Kind, Problem},
     shared::Shared,
@@ -61,8 +58,6 @@ pub(crate) struct Tested {
     pub(crate) working: Vec<String>,
     /// Those that could not be tested. Earlier releases do not answer.
     pub(crate) silent: Vec<String>,
-    /// Those that took part, but do not answer a ping.
-    pub(crate) without_echo: Vec<String>,
     /// How many were left out.
     pub(crate) others: usize,
 }
@@ -78,15 +73,8 @@ impl Paths {
             ..Tested::default()
         };
         nodes.truncate(AT_ONCE);
-        let own = self.shared.desired().this;
-        let tests = nodes
-            .iter()
-            .map(|node| join(self.test(&view, node), ping::is_answered(own, node)));
-        let outcomes = join_all(tests).await;
-        for (node, (works, echo)) in nodes.into_iter().zip(outcomes) {
-            if works.is_some() && !echo.unwrap_or(false) {
-                tested.without_echo.push(node.hostname.clone());
-            }
+        let outcomes = join_all(nodes.iter().map(|node| self.test(&view, node))).await;
+        for (node, works) in nodes.into_iter().zip(outcomes) {
             match works {
                 Some(true) => tested.working.push(node.hostname.clone()),
                 Some(false) => {}
