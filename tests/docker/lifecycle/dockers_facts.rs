@@ -35,16 +35,13 @@ fn the_cluster_has_dockers_addresses_subnets_mtu_and_encryption() {
     scene.port(A, 8080).await_answer(AGREED).expect("an answer");
     scene.sh(A, "docker network rm gone");
 
-    let mtu = scene.sh(
-        B,
-        &format!("docker exec {TASK} cat /sys/class/net/eth*/mtu"),
-    );
-    assert!(mtu.contains("1350"), "{mtu}");
+    let mtu = scene.sh(B, &format!("docker exec {TASK} ip link"));
+    assert!(mtu.contains("mtu 1350"), "{mtu}");
     a_node_waits_for_its_address(&scene);
     a_node_returns_from_another_address(&scene);
     a_leader_without_its_files_keeps_the_subnets(&scene);
-    the_mesh_is_encrypted_like_dockers(&scene);
     a_default_of_dockerd_encrypts(&scene);
+    the_mesh_is_encrypted_like_dockers(&scene);
 }
 
 fn await_address(scene: &Scene, address: &str) {
@@ -156,8 +153,9 @@ fn a_default_of_dockerd_encrypts(scene: &Scene) {
     }
     scene.await_success(
         A,
-        "overlay network inspect before | tr -d ' \\n' | grep 'allow-from\":\"none' | grep idle",
+        "overlay network inspect before | tr -d ' \\n' | grep 'allow-from\":\"none'",
     );
+    scene.await_success(A, "overlay service ls | grep 'idle.*before'");
     // Its task runs on, and `doctor` asks to stop it.
     await_encryption(scene, "front", false);
     scene.await_success(

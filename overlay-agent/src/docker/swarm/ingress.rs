@@ -7,7 +7,7 @@ use overlay_docker::{
     defaults::NetworkDefaults,
     engine::{EngineNetwork, Listing},
 };
-use overlay_model::{ClusterNetwork, ClusterView, NetworkId, PublishMode};
+use overlay_model::{ClusterNetwork, ClusterService, ClusterView, NetworkId, PublishMode};
 use tracing::info;
 
 use crate::{
@@ -61,9 +61,23 @@ impl Ingress {
         matches!(self, Self::Encrypted { .. }) && !is_encrypted(view)
     }
 
+    /// Whether the cluster's mesh is only encrypted for a former network of Docker's, and only Docker's services depend on it.
+    fn is_encrypted_in_vain(&self, view: &ClusterView) -> bool {
+        let (Self::Plain { id }, Some(own)) = (self, own(view)) else {
+            return false;
+        };
+        let mut others = view.services.values().filter(|it| !it.is_of_docker());
+        // For the same network of Docker's, another manager may have other defaults.
+        own.labels.get(ENCRYPTED_FOR).is_some_and(|it| it != id)
+            && !others.any(|it| has_port(it) || it.networks.contains_key(&own.network.vni))
+    }
+
     /// Whether the mesh may get further ports.
     pub(super) fn takes_ports(&self, view: &ClusterView) -> bool {
-        matches!(self, Self::Absent | Self::Plain { .. }) || is_encrypted(view)
+        match self {
+            Self::Unknown | Self::Encrypted { .. } => is_encrypted(view),
+            Self::Absent | Self::Plain { .. } => !self.is_encrypted_in_vain(view),
+        }
     }
 
     /// The ingress network that the cluster should get, in place of the one that it has. `is_needed`: a service has a port for it.
@@ -72,10 +86,7 @@ impl Ingress {
         let is_due = match (self, own) {
             (Self::Unknown | Self::Absent, _) => false,
             (Self::Encrypted { .. }, _) => self.is_bypassed(view),
-            // For the same network of Docker's, another manager may have other defaults.
-            (Self::Plain { id }, Some(own)) => {
-                own.labels.get(ENCRYPTED_FOR).is_some_and(|it| it != id) && !has_ports(view)
-            }
+            (Self::Plain { .. }, Some(_)) => self.is_encrypted_in_vain(view),
             (Self::Plain { .. }, None) => is_needed,
         };
         if !is_due {
@@ -119,7 +130,7 @@ impl Ingress {
 
     /// For every node: only its own dockerd may have the option, as a default.
     pub(super) fn problem(&self, view: &ClusterView) -> Option<Problem> {
-        (self.is_bypassed(view) && has_ports(view)).then(|| {
+        (self.is_bypassed(view) && view.services.values().any(|it| has_port(it))).then(|| {
             Problem::new(
                 "Docker's ingress network is encrypted on this node, but this driver's routing mesh is not",
                 "run `overlay doctor` on a manager, and give every dockerd the same default-network-opts",
@@ -136,8 +147,8 @@ fn is_encrypted(view: &ClusterView) -> bool {
     own(view).is_some_and(|it| it.encrypted)
 }
 
-fn has_ports(view: &ClusterView) -> bool {
-    let mut ports = view.services.values().flat_map(|it| &it.ports);
+fn has_port(service: &ClusterService) -> bool {
+    let mut ports = service.ports.iter();
     ports.any(|it| it.mode == PublishMode::Ingress)
 }
 
@@ -212,6 +223,7 @@ mod tests {
         for same in [plain, next_encrypted, Ingress::Absent, Ingress::Unknown] {
             assert_eq!(same.successor(&view, true), None, "{same:?}");
         }
+        assert!(!next_plain.takes_ports(&view));
         let next = next_plain.successor(&view, false).unwrap();
         assert!(next.options.is_empty() && next.labels.is_empty());
     }
