@@ -199,6 +199,8 @@ pub mod map {
     pub const BRIDGE_PORT: &str = "BRIDGE_PORT";
     /// `EndpointKey` → `Identity`, in the networks in which an endpoint of this node has a policy.
     pub const IDENTITY: &str = "IDENTITY";
+    /// `EndpointKey` → `u32` stamp: who has each address of this node, of a task, or in `IDENTITY`'s networks.
+    pub const HOLDER: &str = "HOLDER";
     /// `RuleKey` → `u64` set of ports.
     pub const RULE: &str = "RULE";
     /// `PortsKey` → 1.
@@ -217,9 +219,11 @@ pub mod map {
     pub const DIRECT_ROUTE: &str = "DIRECT_PATH";
     /// Ring buffer of `Stall`: their connections that get no answer.
     pub const DIRECT_STALL: &str = "DIRECT_STALL";
+    /// `Deadline` → `u64` nanoseconds of `CLOCK_MONOTONIC`.
+    pub const DEADLINE: &str = "DEADLINE";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 59] = [
+    pub const ALL: [&str; 61] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -279,6 +283,8 @@ pub mod map {
         DIRECT_ROUTE,
         REPLY_PATH,
         DIRECT_STALL,
+        HOLDER,
+        DEADLINE,
     ];
 }
 

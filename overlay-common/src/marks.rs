@@ -17,6 +17,9 @@ pub const MARK_REFUSAL: u32 = 0x6f7b;
 /// The mark of a container's packet whose connection exceeds the quota. The packet is refused in the same way.
 pub const MARK_NO_ROOM: u32 = 0x6f7c;
 
+/// The mark of a peer's packet whose sender is not the [holder](crate::holder) that this node knows for its IP source.
+pub const MARK_OTHER_HOLDER: u32 = 0x6f7d;
+
 /// The priority (`skb->priority`) of clients' packets that the programs leave to the host. A downgrade replaces the rules before
 /// the programs, and those of earlier releases send such packets back.
 pub const CLIENT_PRIORITY: u32 = 0x6f76_0000;

@@ -47,7 +47,7 @@ reasons! {
     /// VXLAN for a network that has no endpoint here.
     UnknownNetwork = 9, "unknown-network", "a peer sent a packet for a network that has no endpoints on this node; its tables are stale";
     /// VXLAN for an address that is not on this node.
-    NoEndpoint = 10, "no-endpoint", "a peer sent a packet for an address that is not on this node; its tables are stale";
+    NoEndpoint = 10, "no-endpoint", "a peer sent a packet for an address that is not on this node, or for its former holder; its tables are stale";
     /// Congestion was marked on the outer header of a packet that cannot carry the mark (RFC 6040).
     Congestion = 11, "congestion", "the underlay signalled congestion, but the inner packet is not ECN-capable";
     /// Too big for the path to the peer, and no ICMP error may be sent about it.
@@ -157,7 +157,7 @@ reasons! {
     Forbidden = 90, "forbidden", "allow-from or allow-to does not allow the connection; run `overlay flows` to list these, and `overlay explain` \
          for the reason";
     /// The rules cannot be applied yet.
-    RulesPending = 91, "rules-pending", "a container has just started, and its name or its rules are not known yet; TCP tries again after a second";
+    RulesPending = 91, "rules-pending", "a container has just started, and this node does not know its name or its rules yet, or the agent is down; TCP tries again after a second";
 }
 
 /// Entries of the per-CPU counter array, with spare capacity for more reasons.

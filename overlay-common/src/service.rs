@@ -153,6 +153,9 @@ pub const PORT_OF_DOCKER: u16 = 32;
 /// [`Port::flags`]: its clients may get a task of another node.
 pub const PORT_REMOTE_TASKS: u16 = 64;
 
+/// [`Vip::service`] of the address of a task that has ended.
+pub const RELEASED: u32 = 0x7fff_ffff;
+
 /// [`Vip::flags`]: [`client_hash`] chooses the backend.
 pub const VIP_BY_CLIENT: u32 = 1;
 

@@ -436,6 +436,12 @@ fn connections_outlast_the_option_and_the_agent() {
 
     scene.swarm.host_mut(0).kill_agent().expect("killed");
     scene.under_traffic(|| eventually(TIMEOUT, "the path expires", || !scene.is_direct(1)));
+    // Only packets in the tunnel show whether their sender is the one that the node without an agent knows.
+    eventually(TIMEOUT, "the peer takes the tunnel, too", || {
+        reasons(&scene.swarm[1], "a")
+            .iter()
+            .any(|it| it.contains(NO_REPLY))
+    });
     scene.swarm.host_mut(0).start_agent().expect("started");
     scene.await_paths(DIRECT);
 

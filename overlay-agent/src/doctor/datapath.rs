@@ -152,7 +152,7 @@ pub(crate) fn connections(status: &Status) -> Option<Check> {
 /// Maps that will soon be full.
 pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
     /// The key in `datapath.limits` for each map. The other maps never fill before these, or evict old entries.
-    const KEYS: [(Table, &str); 16] = [
+    const KEYS: [(Table, &str); 17] = [
         (Table::Endpoint, "endpoints"),
         (Table::Namespace, "endpoints"),
         (Table::Listener, "endpoints"),
@@ -167,6 +167,7 @@ pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
         (Table::Backend, "backends"),
         (Table::Ring, "slots"),
         (Table::Identity, "routes"),
+        (Table::Holder, "routes"),
         (Table::Rule, "routes"),
         (Table::Ports, "routes"),
     ];

@@ -34,7 +34,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_api::ApiError;
 use overlay_datapath::{
-    bpf::{KernelDatapath, forget_logged_flows},
+    bpf::{Deadline, KernelDatapath, forget_logged_flows, renew_deadline},
     control::{
         BackendCleanup, Captures, Expected, OperationError, Reconciler, Table,
         planner::{Plan, RemoteListeners},
@@ -77,6 +77,8 @@ pub(crate) enum Command {
     Apply(Plan, Answer<()>),
     /// Apply changed or removed services to the load balancer.
     Balance(Vec<ServiceChange>),
+    /// Refuse connections to the addresses of ended tasks until then.
+    RefuseUntil(Instant),
     /// Treat these ports as reserved for services: Docker's swarm listens on them and publishes them for the same
     /// tasks.
     SharePortsWithDocker(BTreeSet<(Protocol, u16)>),
@@ -227,6 +229,13 @@ impl Owner {
                 }
                 let written = self.reconciler.balance(&changes);
                 self.finish_balancing(written);
+            }
+            Command::RefuseUntil(end) => {
+                let left = end.saturating_duration_since(Instant::now());
+                if let Err(error) = renew_deadline(&self.shared.pins, Deadline::Refusals, left) {
+                    warn!(%error, "could not keep refusing connections to tasks that have ended");
+                }
+                return;
             }
             Command::SharePortsWithDocker(ports) => {
                 self.reconciler

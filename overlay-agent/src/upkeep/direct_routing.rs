@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result};
 use ipnet::IpNet;
 use overlay_config::Cluster;
 use overlay_datapath::{
-    bpf::{DirectRoute, DirectRoutes},
+    bpf::{Deadline, DirectRoute, DirectRoutes, renew_deadline},
     control::{
         fallback::Fallback,
         planner::direct_routing::{self, DirectSubnet, Obstacle},
@@ -32,6 +32,10 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The programs return the peers' probes for this long after a round. So a node without its agent gets its packets through the
+/// tunnel, where they have stamps.
+const RETURNS_PROBES: Duration = Duration::from_secs(2);
 
 /// A new path counts as failed after this long. The peer may hear of the network later than this node.
 const GRACE: Duration = Duration::from_secs(5);
@@ -119,6 +123,7 @@ impl Prober {
         usable.retain(|it| check(it).is_ok());
         let mut tables = DirectRoutes::open(&self.shared.pins)?;
         self.is_idle = !tables.set_subnets(&usable)? && subnets.is_empty();
+        renew_deadline(&self.shared.pins, Deadline::DirectRouting, RETURNS_PROBES)?;
         self.note_stalls(&tables, wanted)?;
 
         let route = |&(subnet, peer): &(DirectSubnet, IpAddr)| {

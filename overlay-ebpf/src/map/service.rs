@@ -8,13 +8,15 @@ use aya_ebpf::{
 use overlay_common::{
     address::Address,
     cache::{PORT_WORDS, port_bit},
+    deadline::Deadline,
     endpoint::EndpointKey,
     service::{
-        Backend, ClientKey, Port, PortKey, PortRange, PortRangeKey, RING_SINGLE, Ring, Slots, Vip,
+        Backend, ClientKey, Port, PortKey, PortRange, PortRangeKey, RELEASED, RING_SINGLE, Ring,
+        Slots, Vip,
     },
 };
 
-use super::prefix::Aligned;
+use super::{deadline, prefix::Aligned};
 
 #[map]
 static VIP: HashMap<EndpointKey, Vip> = HashMap::pinned(65536, BPF_F_NO_PREALLOC);
@@ -41,7 +43,8 @@ static RING: Array<Slots> = Array::pinned(1 << 15, 0);
 #[inline(always)]
 pub(crate) fn vip(key: &EndpointKey) -> Option<&'static Vip> {
     // SAFETY: plain data; see [`super`]. One new connection may go to another service of the same network.
-    unsafe { VIP.get(key) }
+    let vip = unsafe { VIP.get(key) }?;
+    (vip.service != RELEASED || !deadline::has_passed(Deadline::Refusals)).then_some(vip)
 }
 
 /// False if no protocol has this port published at any address. It is much faster than a lookup.

@@ -16,6 +16,7 @@ pub(super) struct Sender {
     /// Whether the packet is addressed to a task directly, but needs another source port: the container has a connection
     /// from the same port that reaches the same task through a virtual IP.
     pub(super) needs_port_remap: bool,
+    pub(super) has_policy: bool,
 }
 
 /// How a packet from outside of this node has arrived. All zeros: from a client, without a tunnel.

@@ -3,7 +3,10 @@
 
 use overlay_common::{
     address::Address,
-    endpoint::{ENDPOINT_ENCRYPTED, ENDPOINT_REVERSE_NAT, Endpoint, EndpointKey},
+    endpoint::{
+        ENDPOINT_ENCRYPTED, ENDPOINT_PASSES_HOST_END, ENDPOINT_REVERSE_NAT, Endpoint, EndpointKey,
+    },
+    marks::MARK_OTHER_HOLDER,
     reason::Reason,
     walk::Walk,
 };
@@ -23,7 +26,7 @@ use super::{
         deliver, direct,
         encapsulate::{self, Tunnel},
         group::{self, Fanout},
-        next_hop, oversize, path, sources,
+        next_hop, oversize, path, sources, stamp,
     },
     mesh,
     origin::Origin,
@@ -103,6 +106,7 @@ pub(super) fn decide<const IS_UNDERLAY: bool>(
             outlined_into(verdict, || {
                 to_endpoint::<IS_UNDERLAY>(frame, origin, endpoint, sources)
             })?;
+            check_holder(frame, origin, endpoint, hints)?;
             if endpoint.flags & ENDPOINT_REVERSE_NAT == 0 {
                 return Ok(());
             }
@@ -132,6 +136,21 @@ pub(super) fn decide<const IS_UNDERLAY: bool>(
     }
     let slots = (&mut mesh.parsed, &mut mesh.nat);
     service::reply::to_client(frame, origin.vni, slots, hints, verdict)
+}
+
+/// The flow cache would lose the mark of a packet from another holder.
+#[inline(never)]
+fn check_holder(
+    frame: &mut TcFrame,
+    origin: &Origin,
+    endpoint: &Endpoint,
+    hints: &mut Hints,
+) -> Result<(), Reason> {
+    let may_have_policy = endpoint.flags & ENDPOINT_PASSES_HOST_END != 0;
+    stamp::receive(frame, origin.vni, may_have_policy)?;
+    barrier();
+    hints.is_uncacheable |= frame.0.mark() == MARK_OTHER_HOLDER;
+    Ok(())
 }
 
 /// Whether an endpoint's packets must be encrypted. Fails if they must, and this one was not.

@@ -229,19 +229,3 @@ fn a_restart_keeps_what_it_knows_of_a_node_whose_agent_is_down() {
         expect(from.namespace(), to, Port::Tcp(80), Outcome::Open);
     }
 }
-
-#[test]
-fn a_reused_address_keeps_its_rights_only_while_the_agent_is_down() {
-    let mut scene = Scene::new(&[]);
-    let db = scene.member(1, "db", &["--allow-from=api"]);
-    let api = scene.member(0, "api", &[]);
-    expect(api.namespace(), db.v4(), Port::Tcp(80), Outcome::Open);
-
-    scene.swarm.host_mut(1).stop_agent().expect("stopped");
-    scene.overlay(0, &["detach", "api"]);
-    let heir = scene.member(0, "heir", &[&format!("--ip={}", api.v4())]);
-
-    expect(heir.namespace(), db.v4(), Port::Tcp(80), Outcome::Open);
-    scene.swarm.host_mut(1).start_agent().expect("started");
-    expect(heir.namespace(), db.v4(), Port::Tcp(80), Outcome::Refused);
-}

@@ -6,6 +6,7 @@ mod flows;
 mod generated;
 mod model;
 mod probe;
+mod reused;
 mod ways;
 
 use std::{net::IpAddr, time::Duration};
@@ -38,7 +39,10 @@ struct Scene {
 impl Scene {
     /// `options` are those of the network.
     fn new(options: &[&str]) -> Self {
-        let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
+        Self::on(Swarm::start(&["a", "b"], 1).expect("a swarm"), options)
+    }
+
+    fn on(swarm: Swarm, options: &[&str]) -> Self {
         let mut arguments = vec!["--ipv6", "--subnet", SUBNETS[0], "--subnet", SUBNETS[1]];
         arguments.extend(options.iter().flat_map(|option| ["--opt", option]));
         swarm.network(BLUE, &arguments).expect("a network");

@@ -1,8 +1,14 @@
 //! Services without tasks, and connections whose task has gone.
 
 use aya::{
-    maps::{PerCpuArray, PerCpuValues},
+    maps::{Array, HashMap, PerCpuArray, PerCpuValues},
     util::nr_cpus,
+};
+use overlay_common::{
+    abi,
+    deadline::Deadline,
+    endpoint::EndpointKey,
+    service::{RELEASED, Vip},
 };
 
 use super::*;
@@ -200,5 +206,35 @@ fn a_packet_too_big_for_the_path_to_its_task_quotes_what_its_sender_sent() {
         };
         assert_eq!(outcome.packet[quote..], packet[14..14 + length]);
         assert_eq!(fixture.flows().len(), 0);
+    }
+}
+
+#[test]
+fn the_address_of_an_ended_task_only_refuses_until_the_agents_deadline() {
+    for family in families() {
+        let mut fixture = Fixture::new();
+        let key = EndpointKey::new(VNI, family.empty.into());
+        let mut vips: HashMap<_, EndpointKey, Vip> = fixture.map(abi::map::VIP);
+        let released = Vip {
+            service: RELEASED,
+            ..vips.get(&key, 0).expect("a VIP")
+        };
+        vips.insert(key, released, 0).expect("insert");
+
+        for (until, is_refused) in [(u64::MAX, true), (1, false)] {
+            let mut deadlines: Array<_, u64> = fixture.map(abi::map::DEADLINE);
+            (deadlines.set(Deadline::Refusals as u32, until, 0)).expect("a deadline");
+            for (name, protocol, transport) in there(&family) {
+                let packet = from_client(&family, family.empty, protocol, &transport);
+                let outcome = fixture.run(FROM_CONTAINER, &packet);
+
+                assert_eq!(outcome.action == Action::Redirect, is_refused, "{name}");
+                assert_eq!(
+                    outcome.reasons == [(Reason::NoRoute, 1)],
+                    !is_refused,
+                    "{name}"
+                );
+            }
+        }
     }
 }

@@ -12,6 +12,7 @@ mod idle;
 mod inherited;
 mod leases;
 mod paused;
+mod refusals;
 #[cfg(test)]
 mod tests;
 mod traits;
@@ -43,6 +44,7 @@ use self::{
     idle::Idle,
     inherited::{Inherited, States},
     paused::Paused,
+    refusals::Refusals,
 };
 use super::{
     claims::{claims, unannounced_aliases},
@@ -127,6 +129,7 @@ pub(crate) struct Controller<L> {
     idle: Idle,
     inherited: Inherited,
     paused: Paused,
+    refusals: Refusals,
     /// Whether the last cleanup kept unused leases because no manager answered.
     is_cleanup_deferred: bool,
     /// Addresses of local endpoints that no lease covered at the last cleanup.
@@ -220,6 +223,7 @@ impl<L: Leases> Controller<L> {
             idle: Idle::default(),
             inherited: Inherited::new(states),
             paused: Paused::default(),
+            refusals: Refusals::new(),
             is_cleanup_deferred: false,
             unleased: BTreeSet::new(),
             recovering: BTreeSet::new(),
@@ -252,6 +256,15 @@ impl<L: Leases> Controller<L> {
                     self.clean_up(now.into_std(), true);
                 }
                 () = self.paused.until_due() => self.end_pauses(),
+                () = self.refusals.until_due() => match self.refusals.renew() {
+                    Some(end) => {
+                        if self.commands.send(Command::RefuseUntil(end.into_std())).await.is_err() {
+                            return;
+                        }
+                        continue;
+                    }
+                    None => self.cluster.forget_released(),
+                },
                 () = self.inherited.until_due() => {
                     let awaited = self.inherited.review(self.cluster.view(), self.cluster.this());
                     self.tasks.forget_resumed();
@@ -588,6 +601,7 @@ impl<L: Leases> Controller<L> {
         if changes.is_empty() {
             return Ok(());
         }
+        self.refusals.note(&changes);
         self.commands
             .send(Command::Balance(changes))
             .await

@@ -3,6 +3,7 @@
 
 use overlay_common::{
     address::{Address, Mac},
+    deadline::Deadline,
     direct_routing::{PathKey, Probe, REPLY, REQUEST, Stall, Subnet},
     endpoint::EndpointKey,
     peer::Peer,
@@ -188,6 +189,7 @@ fn take_probe(frame: &mut TcFrame, subnet: &Subnet) -> Result<(), Reason> {
         return Err(Reason::DirectRefused);
     }
     if subnet.closed != 0
+        || map::deadline::has_passed(Deadline::DirectRouting)
         || map::peer::id_at(&probe.from, frame.0.ifindex()).is_none()
         || map::direct_routing::is_suspended(&key(probe.from))
     {

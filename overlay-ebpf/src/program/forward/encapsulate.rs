@@ -17,7 +17,7 @@ use overlay_ebpf::{
     packet::header::{Ethernet, PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP, Tcp},
 };
 
-use super::{direct, offload};
+use super::{direct, offload, stamp};
 use crate::{
     context::{self, Headroom},
     map::{self, config, scratch, state::barrier},
@@ -48,6 +48,8 @@ pub(in crate::program) struct Outgoing {
     pub(in crate::program) packet: Packet,
     /// The inner Ethernet destination, as a [`mac_number`].
     pub(in crate::program) mac: u64,
+    /// The inner Ethernet source, or 0 for the frame's own.
+    pub(in crate::program) sender: u64,
     pub(in crate::program) tunnel: Tunnel,
     /// Key into `PEER`.
     pub(in crate::program) peer: u32,
@@ -93,10 +95,14 @@ pub(in crate::program) fn to_peer<const IS_FROM_CONTAINER: bool>(
     {
         *verdict = Verdict::redirect(config::tunnel_ifindex(), Walk::Device);
         return Ok(());
-    } else if outlined(false, || natively(frame, outgoing, peer))? {
-        *verdict = Verdict::to_peer(peer, outgoing.walk);
-        return Ok(());
     } else {
+        if IS_FROM_CONTAINER {
+            stamp::set_sender(frame, outgoing.sender)?;
+        }
+        if outlined(false, || natively(frame, outgoing, peer))? {
+            *verdict = Verdict::to_peer(peer, outgoing.walk);
+            return Ok(());
+        }
         Walk::Fallback
     };
     through_device(frame, outgoing, peer, walk, verdict)
@@ -244,20 +250,20 @@ fn through_device(
     walk: Walk,
     verdict: &mut Verdict,
 ) -> Result<(), Reason> {
-    set_receiver(frame, outgoing)?;
+    set_addresses(frame, outgoing)?;
     *verdict = prepare_device(frame, outgoing.tunnel, peer, walk)?;
     Ok(())
 }
 
 #[inline(never)]
-pub(super) fn set_receiver(frame: &mut TcFrame, outgoing: &Outgoing) -> Result<(), Reason> {
+pub(super) fn set_addresses(frame: &mut TcFrame, outgoing: &Outgoing) -> Result<(), Reason> {
     barrier();
     if mac_number(&frame.header::<Ethernet>(0)?.destination) != outgoing.mac {
         frame
             .0
             .store(0, &*scratch::fill(|mac| *mac = mac_bytes(outgoing.mac))?)?;
     }
-    Ok(())
+    stamp::set_sender(frame, outgoing.sender)
 }
 
 /// The same for a frame that stays as it is.

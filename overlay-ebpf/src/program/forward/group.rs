@@ -15,7 +15,7 @@ use overlay_ebpf::{
     decision::{rate_limit::Limited, socket::is_same, verdict::Verdict},
 };
 
-use super::encapsulate;
+use super::{encapsulate, stamp};
 use crate::{
     map::{
         self, config, counter, rate_limit,
@@ -145,16 +145,23 @@ fn to_nodes(frame: &mut TcFrame, fanout: &mut Fanout, sender: &Sender) {
     if map::switch::listener(&fanout.listener).is_none() {
         return;
     }
-    end_endpoints(frame, fanout, sender);
-    visit::<MAX_NODES>(frame, fanout, to_node);
+    if end_endpoints(frame, fanout, sender).is_ok() {
+        visit::<MAX_NODES>(frame, fanout, to_node);
+    }
 }
 
 /// Not inlined, so that the verifier checks the following loop once for both kinds of protection.
 #[inline(never)]
-fn end_endpoints(frame: &mut TcFrame, fanout: &mut Fanout, sender: &Sender) {
+fn end_endpoints(frame: &mut TcFrame, fanout: &mut Fanout, sender: &Sender) -> Result<(), Reason> {
     copy_to(frame, fanout, fanout.device);
     fanout.device = 0;
     encapsulate::mark(frame, sender.protection);
+    // No rule applies to neighbour discovery, and peers learn its Ethernet source.
+    let group = &fanout.listener.group;
+    if is_same(group, &GROUP_ANNOUNCEMENT) || is_same(group, &GROUP_UNCHECKED) {
+        return Ok(());
+    }
+    stamp::switched(frame, sender.vni)
 }
 
 /// Calls `serve` for each listener from `fanout.listener` on. The verifier checks the loop's body `MAX` times, and each

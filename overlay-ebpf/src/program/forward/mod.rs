@@ -12,3 +12,4 @@ pub(super) mod outside;
 pub(super) mod oversize;
 pub(super) mod path;
 pub(super) mod sources;
+pub(super) mod stamp;

@@ -11,7 +11,10 @@ use overlay_ebpf::{
 };
 use zerocopy::FromZeros;
 
-use super::encapsulate::{self, Tunnel};
+use super::{
+    encapsulate::{self, Tunnel},
+    stamp,
+};
 use crate::{
     map,
     program::{TcFrame, origin::Sender, parse, respond},
@@ -144,7 +147,7 @@ pub(in crate::program) fn to_endpoint(frame: &TcFrame, ifindex: u32) -> Result<V
     Ok(Verdict::through_host_end(ifindex, Walk::Switched))
 }
 
-/// Sends a container's IP packet unchanged to a peer, or responds that it is too big.
+/// Sends a container's IP packet to the next hop on a peer, or responds that it is too big.
 #[inline(always)]
 pub(in crate::program) fn packet_to_node(
     frame: &mut TcFrame,
@@ -155,6 +158,7 @@ pub(in crate::program) fn packet_to_node(
     if encapsulate::refuse_oversize(frame, &parse::ip(frame)?, peer, sender.protection)? {
         return Ok(respond::back(frame, Walk::MtuReported));
     }
+    stamp::switched(frame, sender.vni)?;
     encapsulate::prepare_device(frame, Tunnel::of(sender), peer, Walk::Device)
 }
 

@@ -38,7 +38,7 @@ pub(super) fn prepare(
     }
     let is_open = map::trial::output(outgoing.peer);
     is_open != Some(false)
-        && encapsulate::set_receiver(frame, outgoing).is_ok()
+        && encapsulate::set_addresses(frame, outgoing).is_ok()
         && frame
             .0
             .set_tunnel_like_native(outgoing.tunnel.vni, peer)

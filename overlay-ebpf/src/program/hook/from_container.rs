@@ -42,7 +42,7 @@ use crate::{
             group::{self, Fanout},
             neighbour,
             next_hop::{self, Holder, Station},
-            outside, sources,
+            outside, sources, stamp,
         },
         mesh,
         nat::{self, Frontend},
@@ -170,6 +170,7 @@ fn full_path(
             return with_nat(frame, interface, sender, step, slots, hints, verdict);
         }
         Step::Remote(outgoing) => {
+            stamp::outgoing(frame, outgoing, sender, false);
             return encapsulate::to_peer::<true>(frame, outgoing, hints, verdict);
         }
         Step::RemoteNextHop(peer) => {
@@ -203,6 +204,7 @@ fn apply_policy(
     hints: &mut Hints,
 ) -> Result<bool, Reason> {
     let has_policy = interface.flags & INTERFACE_POLICY != 0;
+    sender.has_policy = has_policy;
     hints.tracking.vni = sender.vni;
     hints.tracking.needs = (u32::from(has_policy) * SENDER_RULES)
         | (u32::from(is_balanced(interface)) * BALANCED_SENDER);
@@ -335,6 +337,7 @@ fn route(
     *step = Step::Remote(Outgoing {
         packet: *packet,
         mac: remote,
+        sender: 0,
         tunnel: Tunnel::of(sender),
         peer: route.peer,
         walk: Walk::Encapsulated,

@@ -3,6 +3,7 @@
 use overlay_common::{
     encryption,
     endpoint::EndpointKey,
+    holder::is_stamped,
     network::NETWORK_ENCRYPTED,
     reason::Reason,
     switch::{GROUP_ANNOUNCEMENT, GROUP_UNCHECKED},
@@ -23,7 +24,7 @@ use crate::{
     },
     program::{
         TcFrame,
-        forward::{deliver, group, next_hop, sources},
+        forward::{deliver, group, next_hop, sources, stamp},
         origin::Origin,
         receive::{self, Received, Step},
     },
@@ -62,7 +63,13 @@ fn classify(frame: &mut TcFrame, mut received: Received<'_>) -> Result<(), Reaso
         Inner::Packet(_) if map::node::is_ingress(vni) => return Ok(()),
         Inner::Packet(packet) => {
             let key = EndpointKey::new(vni, packet.destination);
-            let next_hop = next_hop::local_next_hop(&key, mac);
+            let next_hop = if !is_stamped(mac) {
+                next_hop::local_next_hop(&key, mac)
+            } else if stamp::names_other_holder(&key, mac) {
+                return Err(Reason::NoEndpoint);
+            } else {
+                0
+            };
             if next_hop == 0 {
                 let Some(endpoint) = map::endpoint::get(&key) else {
                     return Err(deliver::why_missing(&key));
@@ -111,10 +118,11 @@ fn read_origin(frame: &mut TcFrame, origin: &mut Origin) -> Result<(), Reason> {
 /// Checks a frame that does not go to the endpoint of its IP destination.
 #[inline(never)]
 fn admit_switched(
-    frame: &TcFrame,
+    frame: &mut TcFrame,
     origin: &Origin,
     slot: &mut Slot<Sources>,
 ) -> Result<(), Reason> {
+    stamp::receive(frame, origin.vni, true)?;
     let sources = sources::read(frame, slot)?;
     let network = map::network::get(origin.vni).ok_or(Reason::UnknownNetwork)?;
     if network.flags & NETWORK_ENCRYPTED != 0 {

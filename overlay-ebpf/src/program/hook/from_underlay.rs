@@ -1,7 +1,8 @@
 //! TC ingress of the host's Ethernet devices: decapsulates VXLAN, serves the clients of published ports, and lets the rest pass.
 
 use overlay_common::{
-    address::Mac, encryption, endpoint::EndpointKey, reason::Reason, switch::mac_number, walk::Walk,
+    address::Mac, encryption, endpoint::EndpointKey, holder::is_stamped, reason::Reason,
+    switch::mac_number, walk::Walk,
 };
 use overlay_ebpf::{
     arrival::{
@@ -22,7 +23,7 @@ use crate::{
     program::{
         TcFrame,
         cache::{self, PacketClass},
-        forward::{deliver, detour, next_hop, oversize},
+        forward::{deliver, detour, next_hop, oversize, stamp},
         mesh,
         receive::{self, Received, Step},
     },
@@ -168,8 +169,12 @@ fn decapsulate<const AT: usize>(
 ) -> Result<(), Reason> {
     let key = EndpointKey::new(header.vni, packet.destination);
     let mac = switch::receiver::<_, AT>(frame)?;
+    if is_stamped(mac) && stamp::names_other_holder(&key, mac) {
+        return Err(Reason::NoEndpoint);
+    }
     let endpoint = map::endpoint::get(&key);
-    let is_addressed = endpoint.is_some_and(|endpoint| mac == mac_number(&endpoint.mac));
+    let is_addressed =
+        is_stamped(mac) || endpoint.is_some_and(|endpoint| mac == mac_number(&endpoint.mac));
     // Only `from_tunnel` serves next hops.
     if !is_addressed
         && (received.origin.protection == Protection::Encrypted

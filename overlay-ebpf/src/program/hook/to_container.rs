@@ -6,7 +6,7 @@ use core::mem::offset_of;
 use overlay_common::{
     event::Hook,
     interface::{INTERFACE_POLICY, INTERFACE_SHORTCUT},
-    marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL, tc_index::TRIAL},
+    marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_OTHER_HOLDER, MARK_REFUSAL, tc_index::TRIAL},
     network::GATEWAY_MAC,
     reason::Reason,
     switch::mac_number,
@@ -21,6 +21,7 @@ use crate::{
     program::{
         TcFrame,
         count::report,
+        forward::stamp,
         parse::{self, Parsed},
         policy::{self, PolicyVerdict},
         respond::refuse,
@@ -84,6 +85,7 @@ pub(crate) fn decide(frame: &mut TcFrame, slots: &mut Slots) -> Outcome {
         MARK_FORBIDDEN => Ok(PolicyVerdict::Refuse),
         MARK_NO_ROOM => Ok(PolicyVerdict::TableFull),
         MARK_REFUSAL => Ok(PolicyVerdict::Pass),
+        MARK_OTHER_HOLDER if stamp::is_enforced(frame) => Ok(PolicyVerdict::Pending),
         _ => apply_policy(frame, &mut slots.policy),
     };
     let reason = match verdict {

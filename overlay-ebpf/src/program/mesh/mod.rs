@@ -241,6 +241,7 @@ fn to_node<'a>(
     slot.set(Outgoing {
         packet: parsed.ip,
         mac: 0,
+        sender: 0,
         tunnel,
         peer: translation.peer,
         walk,

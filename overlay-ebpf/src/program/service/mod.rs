@@ -32,7 +32,7 @@ use super::{
     forward::{
         deliver,
         encapsulate::{self, Outgoing, Tunnel},
-        outside,
+        outside, stamp,
     },
     nat::{self, Frontend, Translation, fragments, ports, reassembly},
     origin::Sender,
@@ -113,6 +113,7 @@ pub(super) fn to_task(
         return outlined_into(verdict, || to_local_task(frame, translation));
     }
     let outgoing = to_remote_task(parsed, translation, &mut slots.outgoing);
+    stamp::outgoing(frame, outgoing, sender, frontend.service != 0);
     encapsulate::to_peer::<true>(frame, outgoing, hints, verdict)
 }
 
@@ -304,16 +305,19 @@ fn to_remote_task<'a>(
     parsed: &Parsed,
     translation: &Translation,
     slot: &'a mut Slot<Outgoing>,
-) -> &'a Outgoing {
+) -> &'a mut Outgoing {
     let task = translation.receiver();
-    slot.set(Outgoing {
+    let outgoing = slot.set(Outgoing {
         packet: parsed.ip,
         mac: switch::derived(&task.address),
+        sender: 0,
         tunnel: Tunnel {
             vni: task.vni,
             protection: translation.protection,
         },
         peer: translation.peer,
         walk: Walk::Balanced,
-    })
+    });
+    copy(&task.address, &mut outgoing.packet.destination);
+    outgoing
 }

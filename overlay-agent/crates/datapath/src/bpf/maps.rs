@@ -118,6 +118,7 @@ define_maps! {
     Ports => ports: LpmTrie<MapData, PortsKey, u32> = map::RULE_PORTS,
     Rule => rule: LpmTrie<MapData, RuleKey, u64> = map::RULE,
     Identity => identity: HashMap<MapData, EndpointKey, Identity> = map::IDENTITY,
+    Holder => holder: HashMap<MapData, EndpointKey, u32> = map::HOLDER,
     BridgePort => bridge_port: HashMap<MapData, u32, BridgePort> = map::BRIDGE_PORT,
     Policy => policy: HashMap<MapData, u32, Policy> = map::POLICY,
     Interface => interface: HashMap<MapData, u32, Interface> = map::INTERFACE,

@@ -8,6 +8,7 @@ mod attach;
 mod cache;
 mod codec;
 mod counters;
+mod deadline;
 mod direct_routing;
 mod dns;
 mod epochs;
@@ -34,6 +35,7 @@ mod uninstall;
 
 pub use cache::clear_cache;
 pub use counters::{Counters, MapUse, Total, map_uses};
+pub use deadline::renew_deadline;
 pub use direct_routing::{DirectRoute, DirectRoutes};
 pub use dns::{await_dns_server, is_dns_server_awaited};
 pub use error::Error;
@@ -46,6 +48,7 @@ pub use load::{DatapathConfig, program_name};
 pub use maps::map_name;
 pub use overlay_common::{
     abi::VERSION as ABI_VERSION,
+    deadline::Deadline,
     flow::{
         FIREWALL_ALIAS, FRONT_IPV4, FRONT_IPV6, SNAT_IPV4, SNAT_IPV6,
         quota::QuotaHolder as FlowOwner,

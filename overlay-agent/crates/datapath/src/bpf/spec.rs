@@ -9,6 +9,7 @@ use aya::maps::{LpmTrie, MapData, MapInfo, MapType};
 use overlay_common::{
     abi::{self, map},
     cache::PORT_WORDS,
+    deadline::DEADLINES,
     direct_routing::{Path, PathKey, Subnet},
     flow::{
         Flow, FlowKey, Fragment, FragmentKey,
@@ -191,6 +192,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         new_flows,
         sockets,
     } = *limits;
+    let addresses = routes.saturating_add(endpoints).saturating_add(vips);
     [
         table_spec(Table::Endpoint).sized_with_probes(endpoints, 1),
         table_spec(Table::Interface).sized_with_probes(endpoints, 1),
@@ -248,7 +250,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::new::<u32, u32>(map::CONTACTED, MapType::Array),
         table_spec(Table::Lan),
         table_spec(Table::Policy).sized(endpoints),
-        table_spec(Table::Identity).sized(routes.saturating_add(endpoints).saturating_add(vips)),
+        table_spec(Table::Identity).sized(addresses),
         table_spec(Table::Rule).sized(routes),
         table_spec(Table::Ports).sized(routes),
         MapSpec::new::<u32, u32>(map::RULE_EPOCH, MapType::Array).declared(EPOCHS),
@@ -259,6 +261,8 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::new::<PathKey, Path>(map::DIRECT_ROUTE, MapType::Hash),
         table_spec(Table::ReplyPath).sized(endpoints.saturating_mul(2)),
         MapSpec::new::<(), ()>(map::DIRECT_STALL, MapType::RingBuf),
+        table_spec(Table::Holder).sized(addresses),
+        MapSpec::new::<u32, u64>(map::DEADLINE, MapType::Array).declared(DEADLINES),
     ]
 }
 

@@ -215,7 +215,7 @@ fn reply_rows() -> [Row; 2] {
     [(Replier::Namespace(9), 0), (Replier::BridgePort(9), 1)].map(|key| Row::ReplyPath(key, entry))
 }
 
-fn policy_rows() -> [Row; 8] {
+fn policy_rows() -> [Row; 9] {
     let rule = |target, set| Row::Rule(RuleKey { list: 21, target }, set);
     let ports = |port, length| {
         Row::Ports(
@@ -253,6 +253,13 @@ fn policy_rows() -> [Row; 8] {
                 address: ip("10.1.0.5"),
             },
             identity,
+        ),
+        Row::Holder(
+            OverlayAddress {
+                vni: vni(1),
+                address: ip("10.1.0.5"),
+            },
+            26,
         ),
         Row::BridgePort(
             9,

@@ -3,7 +3,7 @@
 use super::{Change, Key, Row, Table, Tables};
 
 /// Tables whose entries are named by others.
-const REFERRED: [Table; 10] = [
+const REFERRED: [Table; 11] = [
     Table::Peer,
     Table::PeerAddress,
     Table::Network,
@@ -11,6 +11,8 @@ const REFERRED: [Table; 10] = [
     Table::Ring,
     Table::Ports,
     Table::Rule,
+    // Without its stamp, an address's names would apply to any holder.
+    Table::Holder,
     // A port stays published while it moves from one entry to another.
     Table::Client,
     Table::Port,
@@ -104,6 +106,7 @@ mod tests {
             Table::PortRange,
             Table::Port,
             Table::Client,
+            Table::Holder,
             Table::Rule,
             Table::Ports,
             Table::Ring,

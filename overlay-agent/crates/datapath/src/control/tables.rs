@@ -41,6 +41,8 @@ define_tables! {
     Rule(RuleKey, u64) in rules,
     /// The names by which rules know each address.
     Identity(OverlayAddress, IdentityEntry) in identities,
+    /// The stamp of the endpoint that has each address.
+    Holder(OverlayAddress, u32) in holders,
     /// The containers' ports of Docker's bridge, by the host's end of their pairs.
     BridgePort(u32, BridgePortEntry) in bridge_ports,
     /// The lists of each container that has any, by the host's end of its pair.
@@ -91,7 +93,8 @@ impl fmt::Display for Key {
             Self::Route(place)
             | Self::Endpoint(place)
             | Self::Vip(place)
-            | Self::Identity(place) => {
+            | Self::Identity(place)
+            | Self::Holder(place) => {
                 write!(f, "{} in vni {}", place.address, place.vni)
             }
             Self::Block((vni, block)) => write!(f, "{block} in vni {vni}"),
@@ -222,6 +225,7 @@ impl Tables {
         self.rule_ports = Arc::clone(&other.rule_ports);
         self.rules = Arc::clone(&other.rules);
         self.identities = Arc::clone(&other.identities);
+        self.holders = Arc::clone(&other.holders);
         self.bridge_ports = Arc::clone(&other.bridge_ports);
         self.policies = Arc::clone(&other.policies);
         self

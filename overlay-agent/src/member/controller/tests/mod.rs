@@ -103,7 +103,7 @@ impl FakeOwner {
             }
             Command::Reroute(moved) => self.moved.extend(moved),
             Command::Balance(changes) => self.balanced.extend(changes),
-            Command::Identify(_) => {}
+            Command::Identify(_) | Command::RefuseUntil(_) => {}
             Command::ForgetInherited(_) => self.has_forgotten_inherited = true,
             Command::Isolate(place, reason, answer) => {
                 let found = self.directory.at(place).cloned();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use overlay_common::service::RELEASED;
 use overlay_model::{BackendId, FIRST_LOCAL_NUMBER, ServiceId, VipEntry};
 
 /// Assigns numbers, below those of endpoints that publish ports by themselves.
@@ -70,12 +71,17 @@ pub fn usual_number(id: ServiceId) -> u32 {
 
 /// Whether the entry is for the address of a task that has ended.
 pub fn is_released(entry: &VipEntry) -> bool {
-    entry.service == usual_number(ServiceId::RELEASED)
+    entry.service == RELEASED
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_programs_know_the_number_of_released_addresses() {
+        assert_eq!(usual_number(ServiceId::RELEASED), RELEASED);
+    }
 
     #[test]
     fn a_service_has_one_number_and_no_other_has_it() {

@@ -69,6 +69,7 @@ impl State {
                 | Row::Ports(..)
                 | Row::Rule(..)
                 | Row::Identity(..)
+                | Row::Holder(..)
                 | Row::BridgePort(..)
                 | Row::Policy(..)
                 | Row::Node(..) => return false,

@@ -1,7 +1,8 @@
 //! The addresses of Docker's tasks that have ended. Proxies call a task at its own address, and hear of its end late.
 //!
 //! Each becomes a virtual IP without tasks, at which the programs refuse new and open connections. They look for endpoints and routes
-//! first, so the next task with the address is reachable as soon as this node knows its lease or its claim.
+//! first, so the next task with the address is reachable as soon as this node knows its lease or its claim. They only refuse while the
+//! agent renews a [deadline](overlay_common::deadline::Deadline::Refusals): without it, the node would not learn of that task.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -138,6 +138,12 @@ impl Cluster {
         }
     }
 
+    /// No longer refuses connections to the tasks that have ended so far.
+    pub fn forget_released(&mut self) {
+        self.touch_released();
+        self.services.released = Released::default();
+    }
+
     /// Leases, nodes, networks or virtual IPs have changed.
     pub(super) fn touch_released(&mut self) {
         if !self.services.released.is_empty() {

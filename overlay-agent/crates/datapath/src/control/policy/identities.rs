@@ -1,4 +1,4 @@
-//! Which names each address has.
+//! Which names each address has, and which endpoint.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use overlay_common::holder::{NO_ENDPOINT, stamp_of};
 use overlay_model::{
     Claim, ClusterService, OverlayAddress, ServiceId, Vni,
     policy::{Names, Origin, ServicePolicy},
@@ -30,6 +31,7 @@ pub struct Claimed {
     name: String,
     service: Option<ServiceId>,
     origin: Origin,
+    stamp: u32,
 }
 
 impl From<&Claim> for Claimed {
@@ -38,6 +40,7 @@ impl From<&Claim> for Claimed {
             name: claim.name.clone(),
             service: claim.task.map(|task| task.service),
             origin: claim.origin.clone(),
+            stamp: stamp_of(&claim.endpoint),
         }
     }
 }
@@ -142,6 +145,18 @@ impl Identities {
             None => None,
         };
         Names::of(&claimed.name, service, &claimed.origin)
+    }
+
+    /// The stamp of another node's endpoint or of a virtual address.
+    pub(super) fn stamp(&self, place: OverlayAddress) -> Option<u32> {
+        let of_vip = || self.vips.contains_key(&place).then_some(NO_ENDPOINT);
+        self.remote.get(&place).map(|it| it.stamp).or_else(of_vip)
+    }
+
+    pub(super) fn is_remote_task(&self, place: OverlayAddress) -> bool {
+        self.remote
+            .get(&place)
+            .is_some_and(|it| it.service.is_some())
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = OverlayAddress> {

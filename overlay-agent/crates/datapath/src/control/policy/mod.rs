@@ -11,6 +11,7 @@ use std::{
 };
 
 use ipnet::IpNet;
+use overlay_common::holder::stamp_of;
 use overlay_model::{
     Attachment, BridgePortEntry, ClusterNetwork, IdentityEntry, MacAddress, OverlayAddress,
     PolicyEntry, ServiceId, Vni,
@@ -29,10 +30,11 @@ use self::{
 use super::{Change, Key, Row, Table, Tables, order::rank};
 
 /// The tables that are planned here.
-pub const TABLES: [Table; 5] = [
+pub const TABLES: [Table; 6] = [
     Table::Ports,
     Table::Rule,
     Table::Identity,
+    Table::Holder,
     Table::BridgePort,
     Table::Policy,
 ];
@@ -54,6 +56,10 @@ pub struct Policies {
     identities: Identities,
     /// What the previous agent has written, until the gossip has told this one.
     inherited: BTreeMap<OverlayAddress, IdentityEntry>,
+    inherited_stamps: BTreeMap<OverlayAddress, u32>,
+    /// Whether this node's endpoints get stamps, and which.
+    pub(super) has_stamps: bool,
+    own_stamps: BTreeMap<OverlayAddress, u32>,
     /// For the flow log, which outlives endpoints.
     remembered: BTreeMap<u64, Names>,
     last_at: BTreeMap<OverlayAddress, u64>,
@@ -106,6 +112,7 @@ impl Policies {
         }
         for (place, claimed) in changes.claims {
             self.inherited.remove(&place);
+            self.inherited_stamps.remove(&place);
             self.identities.set_claim(place, claimed);
             self.plan_identity(place);
         }
@@ -124,6 +131,9 @@ impl Policies {
             .map(|address| OverlayAddress { vni, address })
         {
             self.identities.set_local(place, names.clone());
+            if self.has_stamps {
+                self.own_stamps.insert(place, stamp_of(&endpoint.id));
+            }
             self.plan_identity(place);
         }
         let subject = Subject::new(endpoint, network);
@@ -204,14 +214,25 @@ impl Policies {
             .map(|address| OverlayAddress { vni, address })
         {
             self.inherited.remove(&place);
+            self.inherited_stamps.remove(&place);
+            // An isolated endpoint may share its address with a newer one.
+            if self.own_stamps.get(&place) == Some(&stamp_of(&endpoint.id)) {
+                self.own_stamps.remove(&place);
+            }
             self.identities.remove_local(place);
             self.plan_identity(place);
         }
     }
 
-    /// Keeps the identities that the previous agent has written. Must come before the first endpoint.
+    /// Keeps the identities and stamps that the previous agent has written. Must come before the first endpoint.
     pub(super) fn inherit(&mut self, actual: &Tables) {
         self.inherited = BTreeMap::clone(&actual.identities);
+        if self.has_stamps {
+            self.inherited_stamps = BTreeMap::clone(&actual.holders);
+            for place in actual.holders.keys() {
+                self.plan_holder(*place);
+            }
+        }
     }
 
     pub(super) fn forget_inherited(&mut self, except: &BTreeSet<(Vni, IpNet)>) {
@@ -219,11 +240,10 @@ impl Policies {
             let mut around = successors(Some(IpNet::from(place.address)), IpNet::supernet);
             around.any(|block| except.contains(&(place.vni, block)))
         };
-        let gone: Vec<_> = self
-            .inherited
-            .extract_if(.., |place, _| !is_kept(place))
-            .collect();
-        for (place, _) in gone {
+        let names = self.inherited.extract_if(.., |place, _| !is_kept(place));
+        let stamps = (self.inherited_stamps).extract_if(.., |place, _| !is_kept(place));
+        let gone: BTreeSet<_> = names.map(|it| it.0).chain(stamps.map(|it| it.0)).collect();
+        for place in gone {
             self.plan_identity(place);
         }
     }
@@ -320,6 +340,17 @@ impl Policies {
         });
         let row = entry.flatten().map(|entry| Row::Identity(place, entry));
         self.want(Key::Identity(place), row);
+        self.plan_holder(place);
+    }
+
+    /// Other nodes' stamps are only needed where a rule or a virtual IP means one endpoint.
+    fn plan_holder(&mut self, place: OverlayAddress) {
+        let is_needed =
+            self.networks.contains_key(&place.vni) || self.identities.is_remote_task(place);
+        let stamp = (self.own_stamps.get(&place).copied())
+            .or_else(|| self.identities.stamp(place).filter(|_| is_needed))
+            .or_else(|| self.inherited_stamps.get(&place).copied());
+        self.want(Key::Holder(place), stamp.map(|it| Row::Holder(place, it)));
     }
 
     fn remember(&mut self, place: OverlayAddress, name: u64, names: Names) {

@@ -401,6 +401,7 @@ impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
                             | Key::Ports(_)
                             | Key::Rule(_)
                             | Key::Identity(_)
+                            | Key::Holder(_)
                     ) =>
             {
                 if self.omitted_entries.is_empty() {

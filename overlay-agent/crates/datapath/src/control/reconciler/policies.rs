@@ -58,6 +58,13 @@ impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
         self
     }
 
+    /// Has the frames of this node's endpoints carry their stamps. Only other agents can read these.
+    #[must_use]
+    pub fn with_stamps(mut self, has_stamps: bool) -> Self {
+        self.policies.has_stamps = has_stamps;
+        self
+    }
+
     pub fn policies(&self) -> &Policies {
         &self.policies
     }

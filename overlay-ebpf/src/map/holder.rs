@@ -1,0 +1,13 @@
+//! The stamps of the endpoints that hold addresses.
+
+use aya_ebpf::{bindings::BPF_F_NO_PREALLOC, macros::map, maps::HashMap};
+use overlay_common::endpoint::EndpointKey;
+
+#[map]
+static HOLDER: HashMap<EndpointKey, u32> = HashMap::pinned(65536, BPF_F_NO_PREALLOC);
+
+#[inline(always)]
+pub(crate) fn stamp(key: &EndpointKey) -> Option<&'static u32> {
+    // SAFETY: plain data; see [`super`]. With a wrong stamp, one packet is dropped.
+    unsafe { HOLDER.get(key) }
+}
