@@ -246,7 +246,7 @@ fn nodes_of_the_earlier_release_join_a_swarm_of_this_one() {
 
 #[test]
 #[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
-fn rules_and_a_node_that_cannot_enforce_them_exclude_each_other() {
+fn a_node_of_the_earlier_release_enforces_the_rules_of_this_one() {
     let former = Binaries::former().expect("the earlier release");
     let mut swarm = apart(&["a", "w", "late"]);
     for place in [1, 2] {
@@ -259,40 +259,18 @@ fn rules_and_a_node_that_cannot_enforce_them_exclude_each_other() {
     swarm.join(1, Role::Worker).expect("it joins");
     let rules = ["--opt", "allow-from=none"];
 
-    let help = swarm[1].overlay(&["service", "create", "--help"]);
-    if help.expect("help").contains("--allow-from") {
-        swarm.network("closed", &rules).expect("a network");
-        swarm.join(2, Role::Worker).expect("it joins");
-        let (one, _) = swarm.guest(0, "closed", "one").expect("a container");
-        let (_two, eth0) = swarm.guest(1, "closed", "two").expect("a container");
-        let address = eth0.need_v4().expect("an address").into();
-        let allow = |list| swarm[1].overlay(&["endpoint", "update", "--allow-from", list, "two"]);
-        allow("one").expect("a rule");
-        await_reply(&one, address, AGREED).expect("a reply");
-        allow("none").expect("a rule");
-        assert_eq!(
-            ping(one.namespace(), address, 1).expect("a ping").received,
-            0
-        );
-        return;
-    }
-
-    let refused = swarm.network("closed", &rules).expect_err("a refusal");
-    assert!(
-        format!("{refused:#}").contains("cannot enforce policies: w"),
-        "{refused:#}"
-    );
-
-    swarm
-        .host_mut(1)
-        .restart_with(&Binaries::find().expect("this release"))
-        .expect("it starts");
-    swarm.await_members(2).expect("members");
     swarm.network("closed", &rules).expect("a network");
-    let refused = swarm.join(2, Role::Worker).expect_err("a refusal");
-    assert!(
-        format!("{refused:#}").contains("cannot enforce them"),
-        "{refused:#}"
+    swarm.join(2, Role::Worker).expect("it joins");
+    let (one, _) = swarm.guest(0, "closed", "one").expect("a container");
+    let (_two, eth0) = swarm.guest(1, "closed", "two").expect("a container");
+    let address = eth0.need_v4().expect("an address").into();
+    let allow = |list| swarm[1].overlay(&["endpoint", "update", "--allow-from", list, "two"]);
+    allow("one").expect("a rule");
+    await_reply(&one, address, AGREED).expect("a reply");
+    allow("none").expect("a rule");
+    assert_eq!(
+        ping(one.namespace(), address, 1).expect("a ping").received,
+        0
     );
 }
 

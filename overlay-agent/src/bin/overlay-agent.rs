@@ -110,10 +110,7 @@ enum Command {
     HoldEspPort,
     /// Answer Docker while the agent hangs; the agent starts this
     #[command(hide = true, name = overlay_agent::DEPUTY)]
-    Deputy {
-        /// The agent's data directory
-        directory: PathBuf,
-    },
+    Deputy,
     /// Write the manual pages
     #[command(hide = true)]
     Manual {
@@ -159,9 +156,9 @@ fn main() -> ExitCode {
             arguments.run_dir,
         ),
         Some(Command::HoldEspPort) => run_helper(c"overlay-esp", overlay_agent::hold_esp_port()),
-        Some(Command::Deputy { directory }) => run_helper(
+        Some(Command::Deputy) => run_helper(
             c"overlay-deputy",
-            overlay_agent::deputise(directory.clone()),
+            overlay_agent::deputise(arguments.data_dir, arguments.run_dir),
         ),
         Some(Command::Manual { directory }) => write_manual(Arguments::command(), "8", directory)
             .with_context(|| format!("could not write to {}", directory.display())),

@@ -1,7 +1,13 @@
 //! Answers Docker's calls with the agent's own endpoints and addresses. docs/internals/docker-run.md has the order of the calls
 //! that this relies on.
 
-use std::{net::IpAddr, path::PathBuf, pin::pin, sync::Arc, time::Duration};
+use std::{
+    net::IpAddr,
+    path::PathBuf,
+    pin::pin,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use futures_util::FutureExt as _;
 use ipnet::IpNet;
@@ -17,8 +23,8 @@ use overlay_docker::{
     plugin::{Driver, DriverError},
 };
 use overlay_model::{
-    ClusterNetwork, Joining, MacAddress, Occasion, OverlayAddress, PortRequest, SHORT_ID, Vni,
-    policy::EndpointPolicy,
+    ClusterNetwork, ClusterView, Joining, MacAddress, Occasion, OverlayAddress, PortRequest,
+    SHORT_ID, Vni, policy::EndpointPolicy,
 };
 use tokio::{
     sync::mpsc,
@@ -32,11 +38,12 @@ use super::{
     connection::Connection,
     containers::{
         detours,
+        labelled::Labelled,
         moves::{self, Move},
         namespaces::Namespaces,
         networks::Inspected,
-        policies::{self, Labelled},
-        starting::Starting,
+        policies,
+        starting::{self, Starting},
     },
     host, host_binding,
     networks::{
@@ -150,6 +157,14 @@ impl DockerDriver {
     pub(super) async fn plane_for_removal(&self) -> Result<Arc<Plane>, ApiError> {
         let waited = timeout(REMOVAL_TIMEOUT, self.plane()).await;
         waited.unwrap_or_else(|_elapsed| self.agent.plane())
+    }
+
+    /// Empty in a static cluster. `None` while this node does not run as a member of its cluster.
+    pub(super) fn view(&self) -> Option<Arc<ClusterView>> {
+        match &self.agent.lifecycle {
+            Some(lifecycle) => Some(lifecycle.access().ok()?.view.borrow().clone()),
+            None => Some(Arc::default()),
+        }
     }
 
     pub(super) fn networks(&self) -> Vec<ClusterNetwork> {
@@ -312,10 +327,14 @@ impl DockerDriver {
             }
         };
         let namespace = PathBuf::from(&call.sandbox_key);
-        let starting = Starting::find(self, &namespace, network.network.vni).await;
+        let container = starting::identify(&namespace).await;
+        let starting = match &container {
+            Some(id) => Starting::find(self, id, network.network.vni).await,
+            None => None,
+        };
         let policy = match starting.as_ref().and_then(Starting::pending) {
             Some(policy) => policy,
-            None => policies::pending(self, &namespace).await,
+            None => policies::pending(self, &namespace, container.as_deref()).await,
         };
         let occasion = if self.namespaces.is_running(&namespace) {
             Occasion::Connect
@@ -323,20 +342,16 @@ impl DockerDriver {
             Occasion::Start
         };
         let joining = joining(occasion, &call.ports());
-        self.attach(&call.id, &record, namespace.clone(), policy, joining)
+        self.attach(&call.id, &record, namespace, policy, joining)
             .await?;
         let endpoint = plane.shared.directory().get(&call.id).cloned();
         let has_docker_gateway = endpoint.is_some_and(|it| it.has_docker_gateway());
         if let Some(starting) = starting {
-            if let Some(networks) = starting.closable() {
-                self.namespaces
-                    .begin_closing(call.id.clone(), namespace, networks);
-            }
             if let Err(error) = starting.apply(self, &call.network, &call.id).await {
                 debug!(%error, "the container gets its names and rules when it runs");
             }
-        } else if !namespace.exists() {
-            // Up to Docker 27, the order of a container's networks is only known once it runs.
+        } else if occasion == Occasion::Start {
+            // Up to Docker 27, and while Docker's API is slow, the order of a container's networks is only known once it runs.
             plane.shared.names.hold_queries(&call.id);
         }
         let interface = temporary_interface(&call.id);
@@ -396,6 +411,7 @@ impl DockerDriver {
             joining: Some(joining),
             ..AttachRequest::default()
         };
+        self.namespaces.note_attached(id.to_owned(), Instant::now());
         match self.scope {
             Scope::Host => drop(self.agent.attach(request, None).await?),
             Scope::Swarm(_) => swarm::attach(&self.agent, request).await?,
@@ -426,29 +442,24 @@ impl DockerDriver {
         self.agent.amend(id, amendment).await
     }
 
-    /// Extends the policy of a starting container to the interfaces that Docker has added. False if there is no data plane.
-    async fn guard(&self, id: &str) -> bool {
-        let Ok(plane) = self.plane().await else {
-            return false;
-        };
+    /// Extends the policy of a starting container to the interfaces that Docker has added.
+    async fn guard(&self, id: &str) -> Result<(), ApiError> {
+        let plane = self.plane().await?;
         moves::finish_before_start(self, id).await;
-        let endpoint = plane.shared.directory().get(id).cloned();
-        if endpoint.is_some_and(|it| it.has_docker_gateway())
-            && let Err(error) = self.agent.amend(id.to_owned(), Amendment::BridgePort).await
-        {
-            warn!(%error, "could not attach the eBPF programs to a container's interface on Docker's gateway; will retry when the container runs");
-        }
-        let Some((namespace, networks)) = self.namespaces.closing(id) else {
-            return true;
+        let Some(endpoint) = plane.shared.directory().get(id).cloned() else {
+            return Ok(());
         };
-        match detours::close_early(self, &namespace, &networks).await {
-            Ok(false) => {}
-            Ok(true) => self.namespaces.end_closing(id),
-            Err(error) => {
-                debug!(%error, "the container's other interfaces are closed when it runs");
-            }
+        if endpoint.has_docker_gateway() {
+            self.agent
+                .amend(id.to_owned(), Amendment::BridgePort)
+                .await?;
         }
-        true
+        let has_several_networks = detours::guard_early(self, &endpoint.netns).await?;
+        plane
+            .shared
+            .names
+            .set_order_matters(id, has_several_networks);
+        Ok(())
     }
 
     async fn lose_gateway(&self, id: String) -> Result<(), ApiError> {
@@ -545,9 +556,15 @@ impl Driver for DockerDriver {
     }
 
     async fn describe_endpoint(self: Arc<Self>, call: EndpointCall) {
-        if timeout(GUARD_TIMEOUT, self.guard(&call.id)).await != Ok(true) {
-            let data_dir = self.agent.settings.data_dir.clone();
-            drop(spawn_blocking(move || close_unguarded(&data_dir, Some(&call.id))).await);
+        let guarded = timeout(GUARD_TIMEOUT, self.guard(&call.id)).await;
+        let guarded = guarded.unwrap_or_else(|elapsed| Err(ApiError::internal(&elapsed)));
+        if let Err(error) = guarded {
+            warn!(%error, endpoint = call.id, "could not apply a container's rules to Docker's own interfaces; will retry when it runs");
+            let close = move || {
+                let settings = &self.agent.settings;
+                close_unguarded(&settings.data_dir, &settings.run_dir, Some(&call.id))
+            };
+            drop(spawn_blocking(close).await);
         }
     }
 
@@ -561,7 +578,6 @@ impl Driver for DockerDriver {
     }
 
     async fn delete_endpoint(self: Arc<Self>, call: EndpointCall) {
-        self.namespaces.end_closing(&call.id);
         // An earlier agent may have made it. Docker gives its addresses back next.
         let record = self.records.endpoints.take(&call.id);
         self.reservations

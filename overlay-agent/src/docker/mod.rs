@@ -40,7 +40,7 @@ use tokio::{net::UnixListener, sync::mpsc};
 use self::{
     addresses::Reservations,
     connection::Connection,
-    containers::{moves, namespaces::Namespaces, networks::Inspected, policies::Labelled},
+    containers::{labelled::Labelled, moves, namespaces::Namespaces, networks::Inspected},
     driver::{DockerDriver, Scope},
     networks::Announcements,
     swarm::Standing,

@@ -7,6 +7,7 @@ use overlay_api::ApiError;
 use overlay_cluster::state::{Change, CreateService, PortPattern, ServiceEdit};
 use overlay_model::{
     ClusterService, ClusterView, EndpointMode, NetworkId, PortSpec, PublishedPort, ServiceId,
+    policy,
 };
 
 use crate::problems::Problem;
@@ -43,7 +44,9 @@ pub(super) struct Step {
 impl Step {
     pub(super) fn problem(&self, error: ApiError) -> Problem {
         let is_outage = if let Change::UpdateService { edit, .. } = &self.change {
-            !edit.add_ports.is_empty() || !edit.add_networks.is_empty()
+            !edit.add_ports.is_empty()
+                || !edit.add_networks.is_empty()
+                || policy::is_in_labels(&edit.add_labels)
         } else {
             matches!(self.change, Change::CreateService(_))
         };

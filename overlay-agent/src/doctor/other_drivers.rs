@@ -23,9 +23,6 @@ const NAME: &str = "labels";
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The label of a task's container, whose other labels are those of its service.
-const TASK: &str = "com.docker.swarm.task.id";
-
 #[derive(Default)]
 struct Objects {
     networks: Vec<EngineNetwork>,
@@ -87,7 +84,7 @@ impl Objects {
             .filter(|it| it.networks.keys().all(|id| ids.contains(id)));
         let services = services.filter_map(|it| describe("service", &it.name, &it.labels));
         let containers = self.containers.iter().filter(|it| {
-            !it.labels.contains_key(TASK)
+            it.swarm_service.is_none()
                 && it
                     .endpoints
                     .iter()

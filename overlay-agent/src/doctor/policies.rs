@@ -45,7 +45,11 @@ pub(super) fn checks(shared: &Shared, known: &[Names]) -> Vec<Check> {
         read("service", &service.name, &Rules::of_labels(&service.labels));
     }
     for endpoint in shared.directory().iter() {
-        read("container", &endpoint.name, &endpoint.policy.rules);
+        read(
+            "container",
+            &endpoint.name,
+            &endpoint.policy.container_rules(),
+        );
         let is_late = unix_time().as_secs().abs_diff(endpoint.created) > PENDING_FOR;
         if is_late && Subject::new(endpoint, desired.network_by_vni(endpoint.vni)).is_pending() {
             pending.push(endpoint.name.clone());

@@ -73,13 +73,13 @@ pub(crate) fn set_closed(endpoint: &Attachment, is_closed: bool) -> Result<(), E
     ) else {
         return Ok(());
     };
-    set_port_closed(known, is_closed)
+    set_port_closed(known.ifindex, is_closed)
 }
 
 /// A port that an administrator has set down stays so.
-pub(crate) fn set_port_closed(known: &BridgePort, is_closed: bool) -> Result<(), Error> {
+pub(crate) fn set_port_closed(ifindex: u32, is_closed: bool) -> Result<(), Error> {
     let mut host = Socket::open()?;
-    match port(&mut host, known.ifindex)? {
+    match port(&mut host, ifindex)? {
         Some(link) if is_closed && link.is_up() => {
             host.set_alias(link.ifindex, CLOSED)?;
             host.set_down(link.ifindex)

@@ -20,16 +20,16 @@ const TABLE: u32 = 52_999;
 /// Before the rules of [`routes`].
 const PRIORITY: u32 = 31_996;
 
-/// Returns whether the task has the interface yet. `udp_ports` are those from which it replies to Docker's routing mesh: a UDP socket
+/// Does nothing while the interface is down. `udp_ports` are those from which it replies to Docker's routing mesh: a UDP socket
 /// that is bound to no address has no source by which a rule could select its replies.
 pub(crate) fn confine(
     namespace: &Path,
     subnet: IpNet,
     udp_ports: &[RangeInclusive<u16>],
-) -> Result<bool, Error> {
+) -> Result<(), Error> {
     let mut socket = Socket::open_in(&Namespace::open(namespace)?)?;
     let Some((ifindex, own)) = find(&mut socket, subnet)? else {
-        return Ok(false);
+        return Ok(());
     };
     let route = Route {
         preferred_source: Some(own),
@@ -44,7 +44,7 @@ pub(crate) fn confine(
     socket.add_unbound_udp_rules(udp_ports, TABLE, PRIORITY)?;
     match socket.delete_subnet_route(&route) {
         Err(error) if !error.is_not_found() => Err(error),
-        Ok(()) | Err(_) => Ok(true),
+        Ok(()) | Err(_) => Ok(()),
     }
 }
 

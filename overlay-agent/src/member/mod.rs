@@ -16,6 +16,7 @@ pub(crate) mod greeting;
 mod groups;
 mod handle;
 mod health;
+mod kept_rules;
 mod lifecycle;
 mod managers;
 mod occupancy;

@@ -105,9 +105,7 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// Has the managers make a change, unless it has a policy that some node might ignore.
     pub(crate) async fn change(&self, change: Change) -> Result<Reply, ApiError> {
-        super::policies::check_enforceable(self, &change).await?;
         self.managers.change(change).await
     }
 }

@@ -52,6 +52,7 @@ use super::{
     controller::{Controller, Environment},
     encryption::{self, Encryption},
     groups, health,
+    kept_rules::KeptRules,
     managers::ManagersClient,
     occupancy,
     paths::{Paths, Probes},
@@ -112,7 +113,9 @@ pub(super) async fn start(
     tasks.spawn_graceful("node", node_task.run(tasks.token()));
     let local = &node.local();
     let mut views = node.view();
-    let view = watcher::with_chosen_addresses(Arc::clone(&views.borrow_and_update()), None);
+    let view = Arc::clone(&views.borrow_and_update());
+    let mut rules = KeptRules::new(&context.settings.run_dir, &view);
+    let view = watcher::with_chosen_addresses(rules.pass(view), None);
 
     let (mut cluster, own_claims, listening) = initial_cluster(context, local, view)?;
     let joined = groups::wanted(&listening, cluster.view());
@@ -188,7 +191,7 @@ pub(super) async fn start(
     let listeners = share_groups(tasks, (listening_now, joined), &view_now, &gossip, &plane);
     let incoming = relay::receive(updates, events.clone(), down, listeners, Arc::clone(&names));
     tasks.spawn("relay::receive", incoming);
-    let watcher = watcher::forward(views, view, gossip.clone(), events, names);
+    let watcher = watcher::forward((views, rules), view, gossip.clone(), events, names);
     tasks.spawn("watcher", watcher);
     info!(node = %local.node, manager = local.is_manager, "running as a cluster member");
     let access = Access {
@@ -333,7 +336,7 @@ fn initial_cluster(
 ) -> Result<(Cluster, BTreeMap<OverlayAddress, Claim>, groups::Own), MemberError> {
     let mut cluster = Cluster::new(local.node, view);
     let here = Store::has_legacy_addresses(&context.settings.data_dir)
-        .and_then(|_| Store::open(&context.settings.data_dir))
+        .and_then(|_| Store::open(&context.settings.data_dir, &context.settings.run_dir))
         .and_then(|store| store.load())
         .map_err(DataPlaneError::from)?;
     cluster.set_present(here.iter().map(|endpoint| endpoint.vni).collect());

@@ -6,7 +6,7 @@ use overlay_gossip::GossipHandle;
 use overlay_model::{ClusterService, ClusterView, NodeId, Vni};
 use tokio::sync::{mpsc, watch};
 
-use super::SwarmEvent;
+use super::{SwarmEvent, kept_rules::KeptRules};
 use crate::shared::Names;
 
 /// Gossip addresses of the nodes of a view.
@@ -49,7 +49,7 @@ pub(super) fn with_chosen_addresses(
 
 /// Forwards each view until a receiver has ended.
 pub(super) async fn forward(
-    mut views: watch::Receiver<Arc<ClusterView>>,
+    (mut views, mut rules): (watch::Receiver<Arc<ClusterView>>, KeptRules),
     view: watch::Sender<Arc<ClusterView>>,
     gossip: GossipHandle,
     swarm_events: mpsc::UnboundedSender<SwarmEvent>,
@@ -58,6 +58,7 @@ pub(super) async fn forward(
     let mut former: Option<(Arc<ClusterView>, Arc<ClusterView>)> = None;
     while views.changed().await.is_ok() {
         let received = Arc::clone(&views.borrow_and_update());
+        let received = rules.pass(received);
         let known = former
             .as_ref()
             .map(|(received, shown)| (&**received, &**shown));

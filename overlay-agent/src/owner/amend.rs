@@ -165,8 +165,9 @@ impl Owner {
         let Some(error) = error else {
             return self.shared.problems.resolve(Kind::File, &endpoint.id);
         };
+        self.store.keep_unsaved(endpoint);
         let detail = format!(
-            "could not save the rules of endpoint {}, so a new agent would start with the previous ones: {error}",
+            "could not save the rules of endpoint {}: {error}",
             endpoint.name
         );
         self.note_problem(Kind::File, &endpoint.id, Problem::new(detail, RETRYING));
@@ -177,10 +178,22 @@ impl Owner {
         for id in self.shared.problems.objects(Kind::File) {
             let endpoint = self.shared.directory().get(&id).cloned();
             if let Some(endpoint) = endpoint {
-                let error = self.store.save(&endpoint).err();
-                self.note_saved(&endpoint, error.map(|error| chain(&error)));
+                self.save_again(&endpoint);
             }
         }
+    }
+
+    /// The same for those that the previous agent could not save.
+    pub(super) fn adopt_files(&self) {
+        let endpoints = self.shared.directory().list();
+        for endpoint in endpoints.iter().filter(|it| self.store.adopt(it)) {
+            self.save_again(endpoint);
+        }
+    }
+
+    pub(super) fn save_again(&self, endpoint: &Attachment) {
+        let error = self.store.save(endpoint).err();
+        self.note_saved(endpoint, error.map(|error| chain(&error)));
     }
 
     fn named(&self, present: &Attachment, name: String, mut aliases: Vec<String>) -> Attachment {

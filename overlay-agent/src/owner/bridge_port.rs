@@ -5,7 +5,7 @@ use std::sync::Arc;
 use overlay_api::ApiError;
 use overlay_datapath::control::policy::Subject;
 use overlay_kernel::netlink::{self, Namespace, Socket};
-use overlay_model::{Attachment, BridgePort, Desired, chain};
+use overlay_model::{Attachment, BridgePort, Desired, chain, policy::Interface};
 use tracing::warn;
 
 use super::Owner;
@@ -57,7 +57,7 @@ impl Owner {
             return saved;
         };
         let is_watched = self.reconciler.watches_bridge_port(port.ifindex);
-        let is_closed = !is_watched && self.policies().has(holder.host_ifindex);
+        let is_closed = !is_watched && closes_unwatched(&holder, &self.shared.desired());
         docker_gateway::set_closed(&holder, is_closed)
             .map_err(|error| ApiError::internal(&error))?;
         if !is_watched {
@@ -129,12 +129,21 @@ fn find(endpoints: &[Arc<Attachment>]) -> Result<Option<BridgePort>, netlink::Er
     }
 }
 
-/// A container must not escape its policy by losing its last endpoint, unless it has networks of other drivers anyway.
-/// Docker removes the port next, or the agent replaces the endpoint.
+fn closes_unwatched(endpoint: &Attachment, desired: &Desired) -> bool {
+    let subject = Subject::new(endpoint, desired.network_by_vni(endpoint.vni));
+    subject.enforced_rules().closes(Interface::Unwatched)
+}
+
+/// A container must not escape its policy by losing its last endpoint. Docker removes the port next, or the agent replaces the endpoint.
 pub(super) fn close_abandoned(leaving: &Attachment, desired: &Desired) {
-    let subject = Subject::new(leaving, desired.network_by_vni(leaving.vni));
-    if subject.has_policy()
-        && leaving.search_order.foreign.is_empty()
+    if closes_unwatched(leaving, desired) {
+        close(leaving);
+    }
+}
+
+/// Sets an endpoint's port down, unless networks of other drivers need it.
+pub(super) fn close(leaving: &Attachment) {
+    if leaving.search_order.foreign.is_empty()
         && let Err(error) = docker_gateway::set_closed(leaving, true)
     {
         warn!(

@@ -108,13 +108,7 @@ impl Owner {
                 "could not fully isolate the endpoint; will retry at the next audit"
             );
         }
-        if let Err(error) = self.store.save(&attachment) {
-            warn!(
-                error = chain(&error),
-                endpoint = attachment.name,
-                "could not save the endpoint's conflict state"
-            );
-        }
+        self.save_again(&attachment);
         self.shared.directory_mut().insert(Arc::clone(&attachment));
         self.update_reply_paths(&present);
         Some(attachment)

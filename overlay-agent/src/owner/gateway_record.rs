@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn only_a_host_on_which_no_release_has_run_is_undecided() {
         let (new, old) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        Store::open(old.path()).unwrap();
+        Store::open(old.path(), old.path()).unwrap();
         let released =
             |commit| Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/format-1-{commit}"));
         let own = HostGateway::Overlay;

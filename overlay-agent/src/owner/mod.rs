@@ -16,6 +16,7 @@ mod policies;
 mod ports;
 mod repair;
 mod replies;
+mod rules_in_force;
 mod stale;
 mod start;
 mod store;
@@ -54,6 +55,7 @@ pub(crate) use self::{
     gateway_record::GatewayRecord,
     interface::open_namespace,
     repair::Suspects,
+    rules_in_force::RulesInForce,
     start::{Listeners, datapath_config, start},
     store::Store,
     teardown::{

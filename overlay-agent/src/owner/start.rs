@@ -159,7 +159,7 @@ fn take_over(
             "kernel feature not available"
         );
     }
-    let store = Store::open(&settings.data_dir)?;
+    let store = Store::open(&settings.data_dir, &settings.run_dir)?;
     let (tunnel, _) = host_network.tunnel()?;
     let pins = Pins::prepare(&settings.run_dir, &settings.limits)?;
 
@@ -239,6 +239,7 @@ fn take_over(
         backend_cleanup: listeners.backend_cleanup,
         on_change: listeners.on_change,
     };
+    owner.adopt_files();
     owner.take_over_udp_replies(&plan.services);
     owner.follow_edge();
     owner.end_flows();
@@ -312,6 +313,10 @@ fn restore(
     let ends = host_network.host_ends()?.into_iter();
     let ends: BTreeMap<u32, String> = ends.map(|end| (end.ifindex, end.name)).collect();
     let mut directory = Directory::default();
+    for lost in store.lost() {
+        super::bridge_port::close_abandoned(&lost, desired);
+        store.remove(&lost.id)?;
+    }
     for mut attachment in store.load()? {
         // The configuration file may have changed.
         if let Some(network) = desired.network_by_vni(attachment.vni) {

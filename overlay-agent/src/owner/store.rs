@@ -3,12 +3,16 @@
 //! Files are replaced atomically, so killing the agent never leaves a partial one. A machine crash may damage a file,
 //! but no namespace or endpoint survives a crash, so writes are not synced.
 //!
+//! `<run-dir>/endpoint-copies` has a copy of each file, so that containers can be closed whatever happens to the disk. A change that took
+//! effect although it could not be saved is only there, as `<id>.unsaved`, and the next agent starts with it.
+//!
 //! `<data-dir>/endpoints/resting` lists the addresses that are in cooldown.
 //!
 //! If an endpoint's file cannot be read and its interface still exists, the agent refuses to start rather than drop the
 //! endpoint. Traffic continues in the meantime.
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
 };
@@ -26,6 +30,8 @@ use super::{addresses::Cooldown, gateway_record::GatewayRecord};
 use crate::host_network::{host_interface, legacy::Record};
 
 const DIRECTORY: &str = "endpoints";
+const COPIES: &str = "endpoint-copies";
+const UNSAVED_EXTENSION: &str = "unsaved";
 const EXTENSION: &str = "json";
 const DAMAGED_EXTENSION: &str = "damaged";
 const COOLDOWN_FILE: &str = "resting";
@@ -36,6 +42,7 @@ const FORMAT: u64 = 1;
 #[derive(Clone, Debug)]
 pub(crate) struct Store {
     directory: PathBuf,
+    copies: PathBuf,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -71,10 +78,17 @@ pub(crate) enum StoreError {
 
 impl Store {
     /// Opens the directory, creating it if necessary.
-    pub(crate) fn open(data_dir: &Path) -> Result<Self, StoreError> {
-        let directory = data_dir.join(DIRECTORY);
-        fs::create_dir_all(&directory).map_err(FileError::of("create", &directory))?;
-        Ok(Self { directory })
+    pub(crate) fn open(data_dir: &Path, run_dir: &Path) -> Result<Self, StoreError> {
+        let store = Self::at(data_dir, run_dir);
+        fs::create_dir_all(&store.directory).map_err(FileError::of("create", &store.directory))?;
+        Ok(store)
+    }
+
+    fn at(data_dir: &Path, run_dir: &Path) -> Self {
+        Self {
+            directory: data_dir.join(DIRECTORY),
+            copies: run_dir.join(COPIES),
+        }
     }
 
     /// Whether the host has the addresses of 0.4.0. The first call must precede [`Self::open`]: only the directory shows that an
@@ -114,33 +128,32 @@ impl Store {
         self.load_with(|interface| if_nametoindex(interface).is_ok())
     }
 
-    /// The endpoints whose files can be read. Changes nothing, because an agent may be starting.
-    pub(crate) fn peek(data_dir: &Path) -> Result<Vec<Attachment>, StoreError> {
-        let directory = data_dir.join(DIRECTORY);
-        if !directory.exists() {
-            return Ok(Vec::new());
-        }
-        let mut endpoints = Vec::new();
-        for path in (Self { directory }).files()? {
-            let text = fs::read(&path).map_err(FileError::of("read", &path))?;
-            match format::read(&text, FORMAT) {
-                Ok(endpoint) => endpoints.push(endpoint),
-                Err(error) => {
-                    warn!(error = chain(&error), file = %path.display(), "skipping an unreadable endpoint file");
-                }
-            }
-        }
-        Ok(endpoints)
+    /// The endpoints of which a file or a copy can be read. Changes nothing, because an agent may be starting.
+    pub(crate) fn peek(data_dir: &Path, run_dir: &Path) -> Vec<Attachment> {
+        let store = Self::at(data_dir, run_dir);
+        let mut endpoints = readable(&store.copies, EXTENSION);
+        endpoints.extend(readable(&store.directory, EXTENSION));
+        endpoints.extend(readable(&store.copies, UNSAVED_EXTENSION));
+        endpoints.into_values().collect()
+    }
+
+    /// The endpoints whose files are gone although no agent has removed them.
+    pub(super) fn lost(&self) -> Vec<Attachment> {
+        let mut endpoints = readable(&self.copies, EXTENSION);
+        endpoints.extend(readable(&self.copies, UNSAVED_EXTENSION));
+        endpoints.retain(|id, _| !self.path(id).exists());
+        endpoints.into_values().collect()
     }
 
     /// [`Store::load`], with `exists` to check for an interface on this host.
     fn load_with(&self, exists: impl Fn(&str) -> bool) -> Result<Vec<Attachment>, StoreError> {
         let mut attachments = Vec::new();
-        for path in self.files()? {
+        let mut unsaved = readable(&self.copies, UNSAVED_EXTENSION);
+        for path in files(&self.directory, EXTENSION)? {
             let text = fs::read(&path).map_err(FileError::of("read", &path))?;
-            let error = match format::read(&text, FORMAT) {
+            let error = match format::read::<Attachment>(&text, FORMAT) {
                 Ok(attachment) => {
-                    attachments.push(attachment);
+                    attachments.push(unsaved.remove(&attachment.id).unwrap_or(attachment));
                     continue;
                 }
                 Err(error) => error,
@@ -181,51 +194,118 @@ impl Store {
         Ok(attachments)
     }
 
-    fn files(&self) -> Result<Vec<PathBuf>, StoreError> {
-        let list = || {
-            let paths = fs::read_dir(&self.directory)?.map(|entry| Ok(entry?.path()));
-            let paths: io::Result<Vec<PathBuf>> = paths.collect();
-            paths
-        };
-        let mut paths = list().map_err(FileError::of("list", &self.directory))?;
-        paths.retain(|path| path.extension().is_some_and(|found| found == EXTENSION));
-        Ok(paths)
+    pub(super) fn save(&self, attachment: &Attachment) -> Result<(), StoreError> {
+        write(&self.path(&attachment.id), attachment)?;
+        self.copy(attachment, EXTENSION);
+        Ok(overlay_files::remove(
+            &self.copy_path(&attachment.id, UNSAVED_EXTENSION),
+        )?)
     }
 
-    pub(super) fn save(&self, attachment: &Attachment) -> Result<(), StoreError> {
-        let file = Formatted {
-            format: FORMAT,
-            content: attachment,
-        };
-        let text = serde_json::to_vec_pretty(&file).map_err(|source| StoreError::Encode {
-            name: attachment.name.clone(),
-            source,
-        })?;
-        let path = self.path(&attachment.id);
-        let unfinished = path.with_extension("new");
-        let write = || {
-            fs::write(&unfinished, &text)?;
-            fs::rename(&unfinished, &path)
-        };
-        Ok(write().map_err(FileError::of("write", &path))?)
+    /// Keeps a change that takes effect although [`Self::save`] has failed.
+    pub(super) fn keep_unsaved(&self, attachment: &Attachment) {
+        self.copy(attachment, UNSAVED_EXTENSION);
+    }
+
+    /// Makes the copy of a loaded endpoint if that is missing. Returns whether its file is outdated.
+    pub(super) fn adopt(&self, attachment: &Attachment) -> bool {
+        if !self.copy_path(&attachment.id, EXTENSION).exists() {
+            self.copy(attachment, EXTENSION);
+        }
+        self.copy_path(&attachment.id, UNSAVED_EXTENSION).exists()
+    }
+
+    fn copy(&self, attachment: &Attachment, extension: &str) {
+        let path = self.copy_path(&attachment.id, extension);
+        let created = overlay_files::create_directory(&self.copies);
+        let created = created.map_err(FileError::of("create", &self.copies));
+        if let Err(error) = created
+            .map_err(StoreError::from)
+            .and_then(|()| write(&path, attachment))
+        {
+            warn!(
+                error = chain(&error),
+                endpoint = attachment.name,
+                "could not keep a copy of the endpoint's file"
+            );
+        }
     }
 
     /// Deletes an endpoint; a missing file is no error.
     pub(super) fn remove(&self, id: &str) -> Result<(), StoreError> {
+        for extension in [UNSAVED_EXTENSION, EXTENSION] {
+            overlay_files::remove(&self.copy_path(id, extension))?;
+        }
         Ok(overlay_files::remove(&self.path(id))?)
     }
 
-    /// Removes the directory and every file in it; returns the endpoints whose files could be read.
-    pub(super) fn destroy(data_dir: &Path) -> Result<Vec<Attachment>, StoreError> {
-        let (endpoints, directory) = (Self::peek(data_dir)?, data_dir.join(DIRECTORY));
-        let removed = overlay_files::if_exists(fs::remove_dir_all(&directory));
-        removed.map_err(FileError::of("remove", &directory))?;
+    /// Removes the directories and every file in them; returns the endpoints whose files could be read.
+    pub(super) fn destroy(data_dir: &Path, run_dir: &Path) -> Result<Vec<Attachment>, StoreError> {
+        let (endpoints, store) = (Self::peek(data_dir, run_dir), Self::at(data_dir, run_dir));
+        for directory in [&store.directory, &store.copies] {
+            let removed = overlay_files::if_exists(fs::remove_dir_all(directory));
+            removed.map_err(FileError::of("remove", directory))?;
+        }
         Ok(endpoints)
     }
 
     fn path(&self, id: &str) -> PathBuf {
         self.directory.join(id).with_extension(EXTENSION)
     }
+
+    fn copy_path(&self, id: &str, extension: &str) -> PathBuf {
+        self.copies.join(id).with_extension(extension)
+    }
+}
+
+/// None if the directory is missing.
+fn files(directory: &Path, extension: &str) -> Result<Vec<PathBuf>, FileError> {
+    let list = || -> io::Result<Vec<PathBuf>> {
+        let entries = fs::read_dir(directory)?;
+        entries.map(|entry| Ok(entry?.path())).collect()
+    };
+    let paths = overlay_files::if_exists(list()).map_err(FileError::of("list", directory))?;
+    let mut paths = paths.unwrap_or_default();
+    paths.retain(|path| path.extension().is_some_and(|found| found == extension));
+    Ok(paths)
+}
+
+/// By identifier. One file that cannot be read does not hide the others.
+fn readable(directory: &Path, extension: &str) -> BTreeMap<String, Attachment> {
+    let paths = files(directory, extension).unwrap_or_else(|error| {
+        warn!(
+            error = chain(&error),
+            "skipping a directory of endpoint files"
+        );
+        Vec::new()
+    });
+    let read =
+        |path: &Path| -> anyhow::Result<Attachment> { Ok(format::read(&fs::read(path)?, FORMAT)?) };
+    let endpoints = paths.iter().filter_map(|path| match read(path) {
+        Ok(endpoint) => Some((endpoint.id.clone(), endpoint)),
+        Err(error) => {
+            warn!(error = chain(&*error), file = %path.display(), "skipping an unreadable endpoint file");
+            None
+        }
+    });
+    endpoints.collect()
+}
+
+fn write(path: &Path, attachment: &Attachment) -> Result<(), StoreError> {
+    let file = Formatted {
+        format: FORMAT,
+        content: attachment,
+    };
+    let text = serde_json::to_vec_pretty(&file).map_err(|source| StoreError::Encode {
+        name: attachment.name.clone(),
+        source,
+    })?;
+    let unfinished = path.with_extension("new");
+    let write = || {
+        fs::write(&unfinished, &text)?;
+        fs::rename(&unfinished, path)
+    };
+    Ok(write().map_err(FileError::of("write", path))?)
 }
 
 /// The host interface of an endpoint whose file cannot be read: from the file if it has that field, else from the
@@ -251,23 +331,73 @@ mod tests {
     #[test]
     fn what_is_saved_is_found_again() {
         let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(directory.path()).unwrap();
+        let store = Store::open(directory.path(), directory.path()).unwrap();
         store.save(&attachment(1)).unwrap();
         store.save(&attachment(2)).unwrap();
         store.remove(&attachment(1).id).unwrap();
         store.remove(&attachment(1).id).unwrap();
 
-        let found = Store::open(directory.path()).unwrap().load().unwrap();
+        let found = Store::open(directory.path(), directory.path())
+            .unwrap()
+            .load()
+            .unwrap();
 
         assert_eq!(found, [attachment(2)]);
-        assert_eq!(Store::destroy(directory.path()).unwrap(), [attachment(2)]);
-        assert!(Store::destroy(directory.path()).unwrap().is_empty());
+        assert_eq!(
+            Store::destroy(directory.path(), directory.path()).unwrap(),
+            [attachment(2)]
+        );
+        assert!(
+            Store::destroy(directory.path(), directory.path())
+                .unwrap()
+                .is_empty()
+        );
+    }
+
+    #[test]
+    fn a_change_that_could_not_be_saved_is_found_until_it_is() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path(), directory.path()).unwrap();
+        let mut changed = attachment(1);
+        changed.policy.rules.allow_to = Some("none".to_owned());
+        store.save(&attachment(1)).unwrap();
+
+        store.keep_unsaved(&changed);
+
+        assert_eq!(store.load().unwrap(), [changed.clone()]);
+        assert_eq!(
+            Store::peek(directory.path(), directory.path()),
+            [changed.clone()]
+        );
+        assert!(store.adopt(&changed));
+        store.save(&attachment(1)).unwrap();
+        assert_eq!(store.load().unwrap(), [attachment(1)]);
+        assert!(!store.adopt(&attachment(1)));
+    }
+
+    #[test]
+    fn no_damage_to_the_data_directory_hides_an_endpoint_from_other_processes() {
+        let (data, run) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let store = Store::open(data.path(), run.path()).unwrap();
+        let all = [attachment(1), attachment(2)];
+        for endpoint in &all {
+            store.save(endpoint).unwrap();
+        }
+
+        fs::remove_file(store.path(&all[0].id)).unwrap();
+        std::os::unix::fs::symlink("/gone", store.path(&all[0].id)).unwrap();
+        assert_eq!(Store::peek(data.path(), run.path()), all);
+        assert_eq!(store.lost(), all[..1]);
+
+        fs::remove_dir_all(data.path()).unwrap();
+        assert_eq!(Store::peek(data.path(), run.path()), all);
+        assert_eq!(store.lost(), all);
     }
 
     #[test]
     fn the_endpoints_of_the_first_release_are_found() {
         let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1");
-        let mut found = Store::open(&data).unwrap().load().unwrap();
+        let mut found = Store::open(&data, &data).unwrap().load().unwrap();
         found.sort_by(|one, other| one.name.cmp(&other.name));
 
         let seen = found.iter().map(|endpoint| {
@@ -300,7 +430,7 @@ mod tests {
     #[test]
     fn the_endpoints_of_0ec6b298_keep_their_rules() {
         let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-0ec6b298");
-        let store = Store::open(&data).unwrap();
+        let store = Store::open(&data, &data).unwrap();
 
         let found = store.load().unwrap();
 
@@ -322,7 +452,7 @@ mod tests {
     #[test]
     fn a_connected_endpoint_whose_file_cannot_be_read_is_not_forgotten() {
         let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(directory.path()).unwrap();
+        let store = Store::open(directory.path(), directory.path()).unwrap();
         let path = store.path(&attachment(1).id);
         let newer = r#"{"format":2,"host_interface":"ovnew"}"#;
         for (text, interface, message) in [
@@ -355,7 +485,7 @@ mod tests {
     #[test]
     fn a_file_of_a_newer_release_is_ignored_when_its_endpoint_is_gone() {
         let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(directory.path()).unwrap();
+        let store = Store::open(directory.path(), directory.path()).unwrap();
         store.save(&attachment(1)).unwrap();
         let newer = store.path("ab");
         fs::write(&newer, r#"{"format":2}"#).unwrap();
@@ -363,14 +493,17 @@ mod tests {
         assert_eq!(store.load_with(|_| false).unwrap(), [attachment(1)]);
 
         assert!(newer.exists());
-        assert_eq!(Store::destroy(directory.path()).unwrap(), [attachment(1)]);
+        assert_eq!(
+            Store::destroy(directory.path(), directory.path()).unwrap(),
+            [attachment(1)]
+        );
         assert!(!newer.exists());
     }
 
     #[test]
     fn a_damaged_file_is_put_aside_and_the_others_are_read() {
         let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(directory.path()).unwrap();
+        let store = Store::open(directory.path(), directory.path()).unwrap();
         store.save(&attachment(1)).unwrap();
         fs::write(store.path("ab"), "{").unwrap();
         fs::write(store.directory.join("ff.new"), "unfinished").unwrap();

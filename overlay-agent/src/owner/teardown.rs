@@ -8,7 +8,7 @@ use overlay_files::FileError;
 use overlay_kernel::xfrm::{self, XfrmSocket};
 use overlay_model::{Attachment, chain, count};
 
-use super::{DataPlaneError, Store};
+use super::{DataPlaneError, RulesInForce, Store, unguarded};
 use crate::host_network::{
     KernelHostNetwork, KernelTraffic, TunnelError, descriptors, resolver_rules,
 };
@@ -85,6 +85,7 @@ pub(crate) fn remove_xfrm() -> Result<usize, DataPlaneError> {
 
 /// Removes the endpoints of a node whose data plane does not run.
 pub(crate) fn remove_endpoints(data_dir: &Path, run_dir: &Path) -> Result<(), DataPlaneError> {
+    unguarded::close_abandoned(Store::peek(data_dir, run_dir), run_dir);
     // The port is unused, because nothing is created.
     remove_interfaces(&mut KernelHostNetwork::open(0, run_dir)?)?;
     remove_records(data_dir, run_dir).map(drop)
@@ -95,7 +96,8 @@ pub(crate) fn remove_records(
     data_dir: &Path,
     run_dir: &Path,
 ) -> Result<Vec<String>, DataPlaneError> {
-    let endpoints = Store::destroy(data_dir)?;
+    let endpoints = Store::destroy(data_dir, run_dir)?;
+    RulesInForce::remove(run_dir)?;
     let files = endpoints
         .iter()
         .filter_map(|endpoint| NetnsFile::of(&endpoint.netns));

@@ -1,9 +1,10 @@
 //! The deputy: a second process that does for Docker Swarm what an agent cannot do once it hangs or was killed.
 //!
 //! dockerd calls the driver when it starts and when it joins a swarm, and its own networks wait up to 30 s for each answer. So the deputy
-//! answers while the agent's heartbeat is missing, and closes the containers that start meanwhile. When the agent has ended, the deputy hands its DNS clients over to Docker's resolver.
+//! answers while the agent's heartbeat is missing, and closes the containers that start meanwhile. When the agent has ended, the deputy
+//! closes those that were starting, and hands its DNS clients over to Docker's resolver.
 //!
-//! Its standard input has the heartbeat, and its standard output is the driver's socket.
+//! Its standard input has the heartbeat, and its standard output is the driver's socket. It writes to the agent's log.
 
 use std::{
     fs::File,
@@ -12,13 +13,14 @@ use std::{
         fd::{AsFd as _, OwnedFd},
         unix::net,
     },
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::Stdio,
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, bail};
 use futures_util::FutureExt as _;
+use overlay_config::Settings;
 use overlay_docker::plugin::{self, Scope};
 use overlay_model::chain;
 use tokio::{
@@ -30,6 +32,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use super::log;
 use crate::{host_network::helper, owner::close_unguarded, upkeep::dns};
 
 /// The subcommand that calls [`deputise`].
@@ -55,14 +58,14 @@ pub(super) struct Deputy {
 }
 
 impl Deputy {
-    pub(super) fn start(listener: &UnixListener, data_dir: PathBuf) -> Result<Self> {
+    pub(super) fn start(listener: &UnixListener, settings: &Settings) -> Result<Self> {
         let socket = listener.as_fd().try_clone_to_owned();
         let socket = socket.context("could not duplicate the socket for Docker")?;
         let stop = CancellationToken::new();
         let stopping = stop.clone();
-        let mut task = JoinSet::new();
+        let (settings, mut task) = (settings.clone(), JoinSet::new());
         task.spawn(async move {
-            while let Err(error) = supervise(&socket, &data_dir, &stopping).await {
+            while let Err(error) = supervise(&socket, &settings, &stopping).await {
                 if stopping
                     .run_until_cancelled(sleep(RETRY_INTERVAL))
                     .await
@@ -86,10 +89,15 @@ impl Deputy {
     }
 }
 
-async fn supervise(socket: &OwnedFd, data_dir: &Path, stop: &CancellationToken) -> Result<()> {
+async fn supervise(socket: &OwnedFd, settings: &Settings, stop: &CancellationToken) -> Result<()> {
     let (heartbeat, receiver) = pipe::pipe()?;
-    let mut deputy = helper::command(DEPUTY)
-        .arg(data_dir)
+    let mut command = helper::command(DEPUTY);
+    log::share_with(&mut command);
+    let mut deputy = command
+        .arg("--data-dir")
+        .arg(&settings.data_dir)
+        .arg("--run-dir")
+        .arg(&settings.run_dir)
         .stdin(Stdio::from(receiver.into_nonblocking_fd()?))
         .stdout(socket.try_clone()?)
         .spawn()?;
@@ -106,7 +114,8 @@ async fn supervise(socket: &OwnedFd, data_dir: &Path, stop: &CancellationToken) 
 }
 
 /// Runs until the agent has ended, and Docker has all its answers.
-pub async fn deputise(data_dir: PathBuf) -> Result<()> {
+pub async fn deputise(data_dir: PathBuf, run_dir: PathBuf) -> Result<()> {
+    let close = move |only: Option<&str>| close_unguarded(&data_dir, &run_dir, only);
     let mut heartbeat = pipe::Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?;
     let socket = net::UnixListener::from(io::stdout().as_fd().try_clone_to_owned()?);
     nix::unistd::dup2_stdout(File::create("/dev/null")?)?;
@@ -122,15 +131,15 @@ pub async fn deputise(data_dir: PathBuf) -> Result<()> {
                 CancellationToken::new(),
             );
             // The agent may have taken their calls before it began to hang. If it returns just now, they must be opened again.
-            for endpoint in close_unguarded(&data_dir, None) {
+            for endpoint in close(None) {
                 answering.spawn(plugin::describe_again(path.to_owned(), endpoint).map(Ok));
             }
-            let data_dir = data_dir.clone();
+            let close = close.clone();
             answering.spawn(plugin::postpone(
                 listener,
                 path.to_owned(),
                 Scope::Swarm,
-                move |id| drop(close_unguarded(&data_dir, Some(id))),
+                move |id| drop(close(Some(id))),
                 returned.clone(),
             ));
             let _returned = returned.drop_guard();
@@ -145,8 +154,11 @@ pub async fn deputise(data_dir: PathBuf) -> Result<()> {
     }
     // Without systemd, the next agent must find the socket closed.
     drop(socket);
+    // Docker does not wait for the next agent for ever.
+    let closing = spawn_blocking(move || close(None));
     sleep(CLOSING_TIME).await;
     spawn_blocking(dns::release_clients).await?;
+    closing.await?;
     Ok(answering
         .join_all()
         .await

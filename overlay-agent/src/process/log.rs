@@ -5,11 +5,15 @@ use std::{
     env,
     io::{self, IsTerminal as _, Write as _},
     panic::{self, PanicHookInfo},
+    process::Stdio,
+    sync::OnceLock,
     thread,
 };
 
+use clap::ValueEnum as _;
 use nix::sys::stat::fstat;
 use serde_json::json;
+use tokio::process::Command;
 use tracing::{Level, Metadata};
 use tracing_subscriber::{
     EnvFilter,
@@ -19,6 +23,12 @@ use tracing_subscriber::{
         time::{FormatTime as _, SystemTime},
     },
 };
+
+/// The variable by which systemd names the journal's stream.
+const JOURNAL_STREAM: &str = "JOURNAL_STREAM";
+
+/// The filter and the format of this process.
+static SETTINGS: OnceLock<(String, LogFormat)> = OnceLock::new();
 
 /// Names of levels, each with the one that the filter understands: first its own, then those of syslog and others.
 const LEVELS: [(&str, &str); 21] = [
@@ -100,8 +110,20 @@ fn level(name: &str) -> Option<&'static str> {
     found.map(|(_, level)| *level)
 }
 
+/// Has a further process of this program write to the same log.
+pub(super) fn share_with(command: &mut Command) {
+    if let Some((filter, format)) = SETTINGS.get()
+        && let Some(format) = format.to_possible_value()
+    {
+        command.args(["--log", filter, "--log-format", format.get_name()]);
+    }
+    command.envs(env::var_os(JOURNAL_STREAM).map(|it| (JOURNAL_STREAM, it)));
+    command.stderr(Stdio::inherit());
+}
+
 /// Logs from now on, panics too.
 pub fn start(filter: EnvFilter, format: LogFormat) {
+    SETTINGS.get_or_init(|| (filter.to_string(), format));
     let is_journal = is_journal();
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -160,7 +182,7 @@ fn describe(panic: &PanicHookInfo<'_>) -> String {
 
 /// Whether standard error is journald's, by the device and the inode that systemd names.
 pub fn is_journal() -> bool {
-    let Ok(stream) = env::var("JOURNAL_STREAM") else {
+    let Ok(stream) = env::var(JOURNAL_STREAM) else {
         return false;
     };
     fstat(io::stderr()).is_ok_and(|own| stream == format!("{}:{}", own.st_dev, own.st_ino))

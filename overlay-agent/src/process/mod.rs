@@ -132,7 +132,7 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
         .as_ref()
         .filter(|_| agent.settings.docker.is_for_swarm);
     let deputy = swarm_socket
-        .map(|it| Deputy::start(it, agent.settings.data_dir.clone()))
+        .map(|it| Deputy::start(it, &agent.settings))
         .transpose()?;
     if let Some(records) = docker_records {
         let driver = docker::run(docker_socket, Arc::clone(&agent), records);

@@ -60,12 +60,13 @@ pub fn stand_by(config: Option<&Path>, data_dir: PathBuf, run_dir: PathBuf) -> R
             let listener = docker::inherited_socket()?.context("systemd has passed no socket")?;
             boot::remove_saved_tables(&run_dir);
             let (agent, cancel) = (Client::new(&run_dir), CancellationToken::new());
+            let copies = run_dir.clone();
             let observe = move |event, id: &str| {
                 // What cannot wait for the agent.
                 match event {
-                    Unserved::Described => drop(close_unguarded(&data_dir, Some(id))),
+                    Unserved::Described => drop(close_unguarded(&data_dir, &copies, Some(id))),
                     Unserved::Unpublished => {
-                        if let Err(error) = unpublish(&data_dir, id) {
+                        if let Err(error) = unpublish(&data_dir, &copies, id) {
                             warn!(
                                 error = chain(&*error),
                                 endpoint = id,
@@ -99,8 +100,8 @@ pub fn stand_by(config: Option<&Path>, data_dir: PathBuf, run_dir: PathBuf) -> R
 }
 
 /// A removed container must not keep its ports from others.
-fn unpublish(data_dir: &Path, id: &str) -> Result<()> {
-    let all = Store::peek(data_dir)?;
+fn unpublish(data_dir: &Path, run_dir: &Path, id: &str) -> Result<()> {
+    let all = Store::peek(data_dir, run_dir);
     let Some(endpoint) = all.iter().find(|it| it.id == id && !it.ports.is_empty()) else {
         return Ok(());
     };

@@ -39,8 +39,15 @@ pub(crate) struct Names {
     pub(crate) in_docker: watch::Sender<BTreeMap<Vni, DockersNames>>,
     /// The networks that have a network policy, or a service with one.
     pub(crate) with_policies: watch::Sender<BTreeSet<Vni>>,
-    /// Since when the queries of endpoints are held, by their identifiers.
-    held: Mutex<BTreeMap<String, Instant>>,
+    /// The endpoints whose containers Docker has not described yet, by identifier.
+    held: Mutex<BTreeMap<String, Held>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Held {
+    since: Instant,
+    /// False for a container with one network.
+    order_matters: bool,
 }
 
 /// What Docker's resolver has of a network's names.
@@ -100,8 +107,21 @@ impl Names {
     /// Lets a new endpoint's queries wait until the order of its container's networks is known.
     pub(crate) fn hold_queries(&self, endpoint: &str) {
         let mut held = self.held.lock();
-        held.retain(|_, since| since.elapsed() < HOLD_TIME);
-        held.insert(endpoint.to_owned(), Instant::now());
+        held.retain(|_, it| it.since.elapsed() < HOLD_TIME);
+        let (since, order_matters) = (Instant::now(), true);
+        held.insert(
+            endpoint.to_owned(),
+            Held {
+                since,
+                order_matters,
+            },
+        );
+    }
+
+    pub(crate) fn set_order_matters(&self, endpoint: &str, matters: bool) {
+        if let Some(held) = self.held.lock().get_mut(endpoint) {
+            held.order_matters = matters;
+        }
     }
 
     pub(crate) fn release_queries(&self, endpoint: &str) {
@@ -114,7 +134,7 @@ impl Names {
         self.held
             .lock()
             .get(endpoint)
-            .is_some_and(|since| since.elapsed() < HOLD_TIME)
+            .is_some_and(|it| it.order_matters && it.since.elapsed() < HOLD_TIME)
     }
 
     /// Applies the managers' view.

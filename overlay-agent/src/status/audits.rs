@@ -33,8 +33,8 @@ pub(crate) fn lifted(
     let services: BTreeSet<String> = services.map(|it| format!("service {}", it.name)).collect();
     let directory = shared.directory();
     let containers = directory.iter().filter(|it| it.vni == vni);
-    let containers =
-        containers.filter(|it| has_own && it.service.is_none() || !it.policy.rules.is_empty());
+    let containers = containers
+        .filter(|it| has_own && it.service.is_none() || !it.policy.container_rules().is_empty());
     let containers: BTreeSet<String> = containers
         .map(|it| format!("container {}", it.name))
         .collect();

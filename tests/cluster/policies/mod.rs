@@ -6,6 +6,7 @@ mod flows;
 mod generated;
 mod model;
 mod probe;
+mod restarts;
 mod reused;
 mod ways;
 

@@ -48,17 +48,43 @@ pub(crate) fn an_attached_container_gets_its_network_once_that_is_back(scene: &S
     scene.run(B, "client", "--network blue").reaches(&plain);
 }
 
-pub(crate) fn a_new_container_does_not_wait_for_dockers_list_of_all(scene: &Scene) {
+/// Docker on `b` no longer answers the agent's requests that contain `text`.
+fn stall(scene: &Scene, text: &str) {
     const STALLING: &str = include_str!("stalling.py");
-    scene.network("blue", "");
     let options =
         "--network none --volume /run/docker.sock:/docker.sock --volume /run/stalling:/out";
     scene.sh(
         B,
-        &format!("docker run --detach --name stalling {options} box:1 python3 -c '{STALLING}'"),
+        &format!("rm --force /run/stalling/docker.sock; docker run --detach --name stalling {options} box:1 python3 -c '{STALLING}' '{text}'"),
     );
     scene.await_success(B, "test -S /run/stalling/docker.sock");
     scene.sh(B, "echo 'docker: {engine: /run/stalling/docker.sock}' >>/etc/overlay/agent.yaml; systemctl restart overlay-agent");
+}
+
+const END_STALL: &str =
+    "sed -i /stalling/d /etc/overlay/agent.yaml; systemctl restart overlay-agent";
+
+pub(crate) fn no_event_waits_for_the_image_of_a_created_container(scene: &Scene) {
+    scene.network("blue", "");
+    let (web, client) = (
+        scene.run(B, "web", "--network blue"),
+        scene.run(A, "client", "--network blue"),
+    );
+    stall(scene, "/images/");
+    client.finds("web", &web);
+
+    scene.sh(B, "docker commit --change 'LABEL unseen=1' web unseen; docker create --label overlay.drain=1s unseen");
+    scene.await_success(B, "docker logs stalling | grep stalled");
+    scene.sh(B, "docker rename web shop");
+
+    client.await_success("getent hosts shop");
+    scene.refusal(B, "docker logs stalling | grep abandoned");
+    scene.sh(B, END_STALL);
+}
+
+pub(crate) fn a_new_container_does_not_wait_for_dockers_list_of_all(scene: &Scene) {
+    scene.network("blue", "");
+    stall(scene, "/containers/json HTTP");
     scene.await_success(B, "docker logs stalling | grep stalled");
 
     scene.run(B, "web", "--network blue --label overlay.publish=8081:80");
@@ -70,10 +96,7 @@ pub(crate) fn a_new_container_does_not_wait_for_dockers_list_of_all(scene: &Scen
     scene.await_success(A, &request);
     // The agent has not given up on its first list yet, which it does after 30 s.
     scene.refusal(B, "overlay doctor | grep 'could not list'");
-    scene.sh(
-        B,
-        "sed -i /stalling/d /etc/overlay/agent.yaml; systemctl restart overlay-agent",
-    );
+    scene.sh(B, END_STALL);
 }
 
 pub(crate) fn a_removed_network_leaves_docker_once_that_agrees(scene: &Scene) {

@@ -65,6 +65,7 @@ const TESTS: &[Test] = tests![
     failures::a_container_gets_its_service_although_that_cannot_be_saved,
     failures::an_attached_container_gets_its_network_once_that_is_back,
     failures::a_new_container_does_not_wait_for_dockers_list_of_all,
+    failures::no_event_waits_for_the_image_of_a_created_container,
     failures::a_name_that_is_too_long_to_announce_is_reported,
     failures::a_removed_network_leaves_docker_once_that_agrees,
     failures::networks_come_to_docker_once_an_interrupted_removal_is_given_up,

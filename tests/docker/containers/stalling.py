@@ -1,15 +1,20 @@
-"""Relays /out/docker.sock to /docker.sock, but never answers a request for the list of running containers."""
+"""Relays /out/docker.sock to /docker.sock, but never answers a request that contains the argument."""
 
 import socket
+import sys
 import threading
 
 
 def relay(source: socket.socket, sink: socket.socket) -> None:
+    is_stalled = False
     while data := source.recv(65536):
-        if b"/containers/json HTTP" in data:
+        if sys.argv[1].encode() in data:
+            is_stalled = True
             print("stalled", flush=True)
         else:
             sink.sendall(data)
+    if is_stalled:
+        print("abandoned", flush=True)
     sink.shutdown(socket.SHUT_WR)
 
 

@@ -511,16 +511,23 @@ fn a_container_keeps_its_policy_while_its_networks_change(scene: &Scene) {
 }
 
 /// The agent fails between Docker's last two calls. Its record is taken back to that moment, and the last call is repeated.
+/// A container that can have no rules stays open.
 fn a_container_that_starts_as_the_agent_fails_is_closed(scene: &Scene) {
-    scene.sh(A, &format!("{RUN} --name late box:1"));
+    scene.sh(
+        A,
+        &format!("{RUN} --name late --label overlay.allow-to=any box:1; {RUN} --name free box:1"),
+    );
     scene.await_success(A, &scene.to_outside("docker exec late", 0));
+    scene.await_success(A, &scene.to_outside("docker exec free", 0));
     scene.sh(A, &format!(
         r#"{TYPO}; systemctl restart overlay-agent || true
-        id=$(docker inspect --format '{{{{.NetworkSettings.Networks.ours.EndpointID}}}}' late)
-        sed --in-place 's/"bridge_port"/"unknown"/' /var/lib/overlay/endpoints/$id.json
         socket=$(systemctl show --property Listen --value overlay-docker.socket | cut -d' ' -f1)
-        curl --max-time 30 --unix-socket $socket --data '{{"EndpointID": "'$id'"}}' plugin/NetworkDriver.EndpointOperInfo
-        if docker exec late curl --max-time 2 {}; then exit 1; fi
+        for id in $(docker inspect --format '{{{{.NetworkSettings.Networks.ours.EndpointID}}}}' late free); do
+            sed --in-place 's/"bridge_port"/"unknown"/' /var/lib/overlay/endpoints/$id.json
+            curl --max-time 30 --unix-socket $socket --data '{{"EndpointID": "'$id'"}}' plugin/NetworkDriver.EndpointOperInfo
+        done
+        if docker exec late curl --max-time 2 {0}; then exit 1; fi
+        docker exec free curl --max-time 10 {0}
         {NO_TYPO}"#,
         scene.0.address(B)
     ));

@@ -1,4 +1,4 @@
-//! Network policies hold, and DNS answers follow them, while the agent hangs or restarts.
+//! Network policies hold, and DNS answers follow them, while the agent hangs, restarts, or does not know them.
 
 use crate::{
     A, CLIENT, NAMES, SERVICE, Scene,
@@ -23,6 +23,53 @@ fn policies_hold_while_the_agent_restarts_or_hangs() {
     scene.0.form_docker_swarm().expect("Docker Swarm");
     a_restart_hands_out_no_other_stacks_name(&scene);
     a_task_that_starts_as_the_agent_hangs_is_closed(&scene);
+    a_copy_of_a_task_gets_its_rules_and_not_its_clients(&scene);
+    a_task_of_an_unknown_service_is_closed(&scene);
+}
+
+fn a_copy_of_a_task_gets_its_rules_and_not_its_clients(scene: &Scene) {
+    scene.sh(
+        A,
+        &format!(
+            "docker network create --driver overlay-ebpf:latest --attachable open
+        {SERVICE} --name web --network open --container-label overlay.allow-to=none box:1
+        docker run --detach --name client --network open box:1"
+        ),
+    );
+    scene.await_success(A, "docker exec client curl --max-time 3 web");
+    scene.await_success(A, &format!("docker exec client ping -c1 -W2 {CLIENT}"));
+
+    scene.sh(
+        A,
+        "docker commit $(docker ps --quiet --filter name=web) copy
+        docker run --detach --name copy --network open --label overlay.allow-to=none copy",
+    );
+
+    scene.await_success(A, "docker exec client curl --max-time 3 copy");
+    scene.sh(
+        A,
+        &format!("if docker exec copy ping -c1 -W2 {CLIENT}; then exit 1; fi"),
+    );
+    let tasks = scene.sh(A, "docker exec client dig +short tasks.web");
+    assert_eq!(tasks.lines().count(), 1, "{tasks}");
+}
+
+/// The cluster cannot copy the service while another one has its name. For its port, Docker puts the task on its gateway.
+fn a_task_of_an_unknown_service_is_closed(scene: &Scene) {
+    let task = inside("hidden");
+    let ping = format!("{task} ping -c1 -W2 {CLIENT}");
+    scene.sh(A, &format!(
+        "docker network create --driver overlay-ebpf:latest --internal inner; overlay service create --name hidden --network open
+        {SERVICE} --name hidden --network inner --publish 8081:80 box:1"
+    ));
+    scene.await_success(A, &format!("{task} true"));
+
+    scene.sh(A, &format!("if {ping}; then exit 1; fi"));
+
+    scene.sh(A, "overlay service rm hidden");
+    scene.await_success(A, &ping);
+    let answered = scene.port(A, 8081).await_answer(crate::AGREED);
+    answered.expect("an answer");
 }
 
 /// The example of docs/policies.md.
@@ -59,7 +106,8 @@ fn a_restart_hands_out_no_other_stacks_name(scene: &Scene) {
     );
 }
 
-/// The agent stops as soon as Docker has added the task to its gateway, and so before Docker's last call.
+/// The agent stops as soon as Docker has added the task to its gateway, and so before Docker's last call. The file of another
+/// endpoint cannot be read.
 fn a_task_that_starts_as_the_agent_hangs_is_closed(scene: &Scene) {
     let task = inside("late");
     let ping = format!("{task} ping -c1 -W2 {CLIENT}");
@@ -67,6 +115,7 @@ fn a_task_that_starts_as_the_agent_hangs_is_closed(scene: &Scene) {
         "docker network create --driver overlay-ebpf:latest ours; pid=$(systemctl show --property MainPID --value overlay-agent)
         {SERVICE} --name late --network ours --replicas 0 --label overlay.allow-to=none --publish 8080:80 box:1
         until overlay service ls | grep late; do sleep 0.1; done
+        ln --symbolic /gone /var/lib/overlay/endpoints/0.json
         before=(/sys/class/net/docker_gwbridge/brif/*); docker service scale --detach late=1
         until now=(/sys/class/net/docker_gwbridge/brif/*); ((${{#now[@]}} > ${{#before[@]}} || SECONDS > 120)); do :; done
         kill -STOP $pid"
@@ -86,6 +135,8 @@ fn a_task_that_starts_as_the_agent_hangs_is_closed(scene: &Scene) {
         ["0", "2"].contains(&up.as_str()),
         "the interface on Docker's ingress network is up: {up}"
     );
+
+    scene.sh(A, "journalctl --unit overlay-agent | grep 'skipping an unreadable endpoint file'; rm /var/lib/overlay/endpoints/0.json");
 
     scene.sh(A, &format!("{SIGNAL} CONT"));
     scene

@@ -21,6 +21,7 @@ pub(super) const FEATURES: &[&str] = &[
     "without_policies_nothing_of_an_encrypted_network_leaves",
     "a_change_ends_the_connections_that_it_forbids",
     "the_suggested_labels_allow",
+    "policies::restarts::",
     "only_a_valid_token_lets_in",
     "security_page::",
     // The outside, and the host's firewall and IPsec.

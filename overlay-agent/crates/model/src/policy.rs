@@ -131,9 +131,14 @@ pub fn is_in_labels(labels: &BTreeMap<String, String>) -> bool {
         .any(|it| labels.contains_key(it.label()))
 }
 
+/// Whether the options of a network put it into audit mode.
+pub fn is_audited(options: &BTreeMap<String, String>) -> bool {
+    options.get(MODE).is_some_and(|mode| mode == AUDIT)
+}
+
 impl ClusterNetwork {
     pub fn is_audited(&self) -> bool {
-        self.options.get(MODE).is_some_and(|mode| mode == AUDIT)
+        is_audited(&self.options)
     }
 }
 
@@ -141,6 +146,49 @@ impl ClusterView {
     pub fn has_policies(&self) -> bool {
         self.networks.values().any(|it| is_in_options(&it.options))
             || self.services.values().any(|it| is_in_labels(&it.labels))
+    }
+}
+
+/// What is known of the rules that apply to a container. The greatest value of its endpoints is that of the container.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum RuleState {
+    /// It is known to have none.
+    Absent,
+    Present,
+    /// It may have some. Only an answer of Docker or of the managers ends this state, and no error or timeout does.
+    Unknown,
+}
+
+/// An interface of a container. Those on networks that the user has added with another driver are not ours to close.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Interface {
+    /// The programs see its packets: an endpoint, or a port of Docker's gateway to which they are attached.
+    Watched,
+    /// One that Docker has added by itself, on its gateway or its ingress network, and that no program sees.
+    Unwatched,
+}
+
+/// What becomes of the packets at an interface.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Treatment {
+    Open,
+    /// The rules decide.
+    Filtered,
+    /// The programs drop them, or the interface is down.
+    Closed,
+}
+
+impl RuleState {
+    pub const fn treatment(self, interface: Interface) -> Treatment {
+        match (self, interface) {
+            (Self::Absent, _) => Treatment::Open,
+            (Self::Present, Interface::Watched) => Treatment::Filtered,
+            (Self::Present, Interface::Unwatched) | (Self::Unknown, _) => Treatment::Closed,
+        }
+    }
+
+    pub fn closes(self, interface: Interface) -> bool {
+        self.treatment(interface) == Treatment::Closed
     }
 }
 
@@ -194,6 +242,9 @@ pub enum Origin {
 #[serde(default)]
 pub struct EndpointPolicy {
     pub rules: Rules,
+    /// Lists among its labels that may come from its image. Such a list restricts, but never adds to what another one allows.
+    #[serde(skip_serializing_if = "Rules::is_empty")]
+    pub fallback: Rules,
     /// A copy, so that a task keeps its rules if its service is removed first.
     pub service: Option<ServicePolicy>,
     pub origin: Origin,
@@ -202,6 +253,34 @@ pub struct EndpointPolicy {
 }
 
 impl EndpointPolicy {
+    /// The policy of a container whose labels Docker has not told yet.
+    pub fn pending(expects_rules: bool) -> Self {
+        Self {
+            origin: Origin::Pending,
+            expects_rules,
+            ..Self::default()
+        }
+    }
+
+    /// The container's lists, without those of [`Self::fallback`] that give way to its service's.
+    pub fn container_rules(&self) -> Rules {
+        let mut rules = self.rules.clone();
+        for direction in Direction::BOTH {
+            let of_service = self.service.as_ref().and_then(|it| it.rules.get(direction));
+            if rules.get(direction).or(of_service).is_none() {
+                rules.set(direction, self.fallback.get(direction).map(str::to_owned));
+            }
+        }
+        rules
+    }
+
+    /// Whether the container or its service has a list.
+    pub fn has_lists(&self) -> bool {
+        !self.rules.is_empty()
+            || !self.fallback.is_empty()
+            || self.service.as_ref().is_some_and(|it| !it.rules.is_empty())
+    }
+
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }

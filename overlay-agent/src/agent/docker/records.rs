@@ -401,7 +401,10 @@ mod tests {
         ] {
             let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
 
-            let found = crate::owner::Store::open(&data).unwrap().load().unwrap();
+            let found = crate::owner::Store::open(&data, &data)
+                .unwrap()
+                .load()
+                .unwrap();
 
             assert_eq!(found.len(), 4);
             let router = found.iter().find(|it| it.name == "router").unwrap();
@@ -414,7 +417,10 @@ mod tests {
     fn the_tasks_of_a55b46cd_keep_dockers_gateway() {
         let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-a55b46cd");
 
-        let found = crate::owner::Store::open(&data).unwrap().load().unwrap();
+        let found = crate::owner::Store::open(&data, &data)
+            .unwrap()
+            .load()
+            .unwrap();
 
         let bridged =
             |it: &&overlay_model::Attachment| it.has_docker_gateway() && it.bridge_port.is_some();

@@ -1,7 +1,7 @@
 //! The ways round a container's rules: its interfaces on networks of other drivers.
 //!
 //! Docker puts a task with published ports on its own `ingress` network, and perhaps on `docker_gwbridge`. The task needs
-//! neither, so these interfaces are down while it has rules. Networks that the user has added stay, and are reported.
+//! neither, so these interfaces are down while it has rules, or may have some. Networks that the user has added stay, and are reported.
 //! Without rules, the interface on `ingress` is [confined](ingress) to the replies of Docker's routing mesh.
 
 use std::{
@@ -14,34 +14,59 @@ use std::{
 use overlay_api::ApiError;
 use overlay_datapath::control::policy::Subject;
 use overlay_docker::engine::Container;
-use overlay_model::{Attachment, Protocol, PublishedPort};
+use overlay_kernel::netlink;
+use overlay_model::{Attachment, Protocol, PublishedPort, policy::RuleState};
 use tokio::task::spawn_blocking;
 
 use super::networks::Networks;
 use crate::{
     docker::driver::DockerDriver,
-    host_network::{foreign, ingress},
+    host_network::{
+        foreign::{self, OtherNetworks},
+        ingress,
+    },
     problems::{Kind, Problem},
 };
 
-/// Closes or confines them before the container runs, once Docker has made all its interfaces. Returns whether nothing is left to do.
-pub(in crate::docker) async fn close_early(
+/// Closes or confines the interfaces that Docker has made so far, before the container runs. This needs no answer of Docker's API, and
+/// nothing that an earlier call has found out. Returns whether the container has several networks with names.
+pub(in crate::docker) async fn guard_early(
     driver: &DockerDriver,
     namespace: &Path,
-    networks: &Networks,
 ) -> Result<bool, ApiError> {
     let ours = endpoints_in(driver, namespace)?;
-    if ours.len() < networks.ours() {
-        return Ok(false);
+    let (path, endpoints) = (namespace.to_owned(), ours.clone());
+    let Some(others) = in_container(move || OtherNetworks::find(&path, &endpoints)).await? else {
+        return Ok(true);
+    };
+    let has_several = ours.len() > 1 || others.has_added;
+    if others.ingress.is_some() {
+        let mut wanted = Wanted::of(driver, others, &ours)?;
+        // Docker may have further networks to join, and those may need the gateway.
+        if wanted.rules == RuleState::Present {
+            wanted.rules = RuleState::Unknown;
+        }
+        wanted.apply(namespace, others, ours).await?;
     }
-    let wanted = Wanted::of(driver, networks, &ours);
-    wanted.apply(namespace, networks, ours).await
+    Ok(has_several)
+}
+
+/// `None` if the container has exited, or has no namespace yet.
+async fn in_container<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, netlink::Error> + Send + 'static,
+) -> Result<Option<T>, ApiError> {
+    match spawn_blocking(work).await {
+        Ok(Ok(result)) => Ok(Some(result)),
+        Ok(Err(error)) if error.is_not_found() => Ok(None),
+        Ok(Err(error)) => Err(ApiError::internal(&error)),
+        Err(panic) => Err(ApiError::internal(&panic)),
+    }
 }
 
 /// What a container's interfaces of other drivers depend on.
 #[derive(Clone, Eq, PartialEq)]
 struct Wanted {
-    has_rules: bool,
+    rules: RuleState,
     /// The targets of its UDP ports in Docker's routing mesh.
     udp_ports: Vec<RangeInclusive<u16>>,
     /// Whether rules for these ports would also take the replies to our own clients. On Docker's gateway, the programs give those a source
@@ -50,38 +75,49 @@ struct Wanted {
 }
 
 impl Wanted {
-    fn of(driver: &DockerDriver, networks: &Networks, ours: &[Arc<Attachment>]) -> Self {
-        let view = driver.agent.access().map(|it| it.view.borrow().clone());
-        let view = view.unwrap_or_default();
-        let mut subjects = ours
-            .iter()
-            .map(|it| Subject::new(it, view.networks.get(&it.vni)));
+    fn of(
+        driver: &DockerDriver,
+        others: OtherNetworks,
+        ours: &[Arc<Attachment>],
+    ) -> Result<Self, ApiError> {
+        let view = driver
+            .view()
+            .ok_or_else(|| ApiError::unavailable("this node has not rejoined its cluster yet"))?;
+        let desired = driver.agent.plane()?.shared.desired();
+        let rules = ours.iter().map(|it| {
+            // The view is ahead of the data plane, and a static cluster has none.
+            let network = view.networks.get(&it.vni);
+            Subject::new(it, network.or(desired.network_by_vni(it.vni))).enforced_rules()
+        });
         let service = ours.iter().find_map(|it| view.services.get(&it.service?));
-        let service = service.filter(|_| networks.ingress.is_some());
+        let service = service.filter(|_| others.ingress.is_some());
         let docker = service.map(|it| it.docker()).unwrap_or_default();
         let ports = service.into_iter().flat_map(|it| &it.ports);
         let ports = ports.filter(|it| it.protocol == Protocol::Udp && docker.publishes(it));
-        Self {
-            has_rules: subjects.any(|it| it.has_lists() && !it.is_audited),
+        Ok(Self {
+            rules: rules.max().unwrap_or(RuleState::Unknown),
             udp_ports: ports.map(PublishedPort::targets).collect(),
             are_replies_alike: !docker.is_moving()
                 && !ours.iter().any(|it| it.has_docker_gateway()),
-        }
+        })
     }
 
-    /// Returns whether the container has such interfaces yet.
     async fn apply(
         self,
         namespace: &Path,
-        networks: &Networks,
+        others: OtherNetworks,
         ours: Vec<Arc<Attachment>>,
-    ) -> Result<bool, ApiError> {
-        let (path, subnet) = (namespace.to_owned(), networks.ingress);
-        let is_closed = self.has_rules && networks.may_close();
-        let applied = spawn_blocking(move || {
-            let has_any = foreign::set_closed(&path, &ours, is_closed)?;
-            let Some(subnet) = subnet.filter(|_| !is_closed) else {
-                return Ok(has_any);
+    ) -> Result<(), ApiError> {
+        let path = namespace.to_owned();
+        let rules = if others.are_extra() {
+            self.rules
+        } else {
+            RuleState::Absent
+        };
+        let applied = in_container(move || {
+            foreign::guard(&path, &ours, rules)?;
+            let Some(subnet) = others.ingress else {
+                return Ok(());
             };
             let mut ports = self.udp_ports;
             if self.are_replies_alike && !ports.is_empty() && ingress::is_routed_by_host(subnet)? {
@@ -89,11 +125,7 @@ impl Wanted {
             }
             ingress::confine(&path, subnet, &ports)
         });
-        match applied.await.map_err(|panic| ApiError::internal(&panic))? {
-            // The container has exited.
-            Err(error) if error.is_not_found() => Ok(true),
-            applied => applied.map_err(|error| ApiError::internal(&error)),
-        }
+        applied.await.map(drop)
     }
 }
 
@@ -115,7 +147,7 @@ impl Detours {
         container: &Container,
         networks: Networks,
     ) {
-        if networks.ingress.is_none() && networks.added().is_empty() {
+        if networks.others() == OtherNetworks::default() {
             return self.forget(driver, &container.id);
         }
         let (namespace, applied) = (container.namespace.clone(), None);
@@ -143,7 +175,7 @@ impl Detours {
         else {
             return Ok(());
         };
-        let wanted = Wanted::of(driver, &known.networks, endpoints);
+        let wanted = Wanted::of(driver, known.networks.others(), endpoints)?;
         if known.applied.as_ref() == Some(&wanted) {
             return Ok(());
         }
@@ -152,7 +184,7 @@ impl Detours {
             namespace,
             ..
         } = &*known;
-        let problem = (wanted.has_rules && !networks.added().is_empty()).then(|| {
+        let problem = (wanted.rules == RuleState::Present && networks.others().has_added).then(|| {
             Problem::new(
                 format!(
                     "container {} can get round its rules on networks of other drivers: {}",
@@ -167,7 +199,10 @@ impl Detours {
             .problems
             .report(Kind::Policy, &namespace.to_string_lossy(), problem);
         let ours = endpoints_in(driver, namespace)?;
-        wanted.clone().apply(namespace, networks, ours).await?;
+        wanted
+            .clone()
+            .apply(namespace, networks.others(), ours)
+            .await?;
         known.applied = Some(wanted);
         Ok(())
     }

@@ -1,14 +1,11 @@
 //! Gives a running container the interfaces that Docker lists for it. They are lost with the agent's files, as at a purge,
 //! and Docker does not call the driver again.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Instant};
 
 use overlay_api::{ApiError, ErrorKind};
 use overlay_docker::engine::{Container, ContainerEndpoint, Engine, ListedContainer};
-use overlay_model::{
-    MacAddress, Occasion,
-    policy::{EndpointPolicy, Origin},
-};
+use overlay_model::{MacAddress, Occasion, policy::EndpointPolicy};
 use tracing::info;
 
 use crate::{
@@ -19,9 +16,6 @@ use crate::{
     },
     owner::Amendment,
 };
-
-/// Seconds for which an endpoint may belong to a container that is still starting.
-const START_TIME_S: u64 = 120;
 
 /// Whether an endpoint is on a network of this driver, and was not detached by hand.
 pub(super) fn is_ours(driver: &DockerDriver, endpoint: &ContainerEndpoint) -> bool {
@@ -55,11 +49,7 @@ pub(super) async fn ensure(
         }
         let record = record(driver, endpoint)?;
         driver.disconnect(id.clone()).await;
-        let closed = EndpointPolicy {
-            origin: Origin::Pending,
-            expects_rules: true,
-            ..EndpointPolicy::default()
-        };
+        let closed = EndpointPolicy::pending(true);
         let joining = joining(Occasion::Repair, &container.foreign_ports);
         driver
             .attach(id, &record, namespace.clone(), closed, joining)
@@ -125,11 +115,11 @@ fn record(driver: &DockerDriver, endpoint: &ContainerEndpoint) -> Result<Endpoin
 
 /// Detaches Docker's endpoints that none of the running containers has. Docker gives up on a driver that does not answer, and
 /// after a crash it ends its containers without a call.
-/// `asked_s` is when Docker was asked for the list, in seconds since the epoch.
+/// `asked` is when Docker was asked for the list.
 pub(super) async fn remove_others(
     driver: &DockerDriver,
     running: &[ListedContainer],
-    asked_s: u64,
+    asked: Instant,
 ) {
     let Ok(plane) = driver.agent.plane() else {
         return;
@@ -144,7 +134,8 @@ pub(super) async fn remove_others(
     for (id, endpoint) in all {
         if endpoint.is_dockers
             && !listed.contains(&id)
-            && (ran_before.contains(&id) || asked_s.abs_diff(endpoint.created) > START_TIME_S)
+            && (ran_before.contains(&id)
+                || !(driver.namespaces).may_be_starting(&endpoint, driver.agent.started, asked))
         {
             info!(
                 endpoint = endpoint.name,

@@ -15,7 +15,7 @@ use overlay_model::{
     Attachment, ClusterView, EndpointMode, PortRequest, PortSpec, PublishMode, ServiceId,
 };
 
-use super::{SWARM_SERVICE, images};
+use super::images;
 use crate::{
     docker::{
         driver::DockerDriver,
@@ -37,7 +37,7 @@ pub(super) async fn apply(
 ) -> Vec<Problem> {
     let mut labels = container.labels.clone();
     let has_options =
-        !labels.contains_key(SWARM_SERVICE) && (with_service || !labels.contains_key(SERVICE));
+        container.swarm_service.is_none() && (with_service || !labels.contains_key(SERVICE));
     labels.retain(|label, _| {
         label == SOURCE_CHECK_LABEL || has_options && option_of(label).is_some()
     });

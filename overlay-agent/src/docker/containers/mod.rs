@@ -4,6 +4,7 @@ pub(super) mod detours;
 pub(super) mod dns_rules;
 mod images;
 mod interfaces;
+pub(super) mod labelled;
 mod labels;
 pub(super) mod moves;
 pub(super) mod namespaces;
@@ -41,7 +42,6 @@ use super::{
 };
 use crate::{
     agent::{docker::attached::attach_again, drain},
-    clock::unix_time,
     member::Plane,
     owner::Amendment,
     problems::{Kind, Problem},
@@ -56,13 +56,10 @@ const INSPECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long Docker may take to kill a container whose time to stop is up.
 const KILL_TIME: Duration = Duration::from_secs(2);
 
-/// The label that Docker's swarm gives the tasks of a service: its identifier.
-const SWARM_SERVICE: &str = "com.docker.swarm.service.id";
-
 /// The containers that Docker lists.
 struct Lists {
-    /// When Docker was asked, in seconds since the epoch.
-    asked_s: u64,
+    /// When Docker was asked.
+    asked: Instant,
     running: Listing<ListedContainer>,
     /// Also those that do not run, if some were removed since the last such list.
     all: Option<Vec<ListedContainer>>,
@@ -92,6 +89,8 @@ pub(super) struct Containers<'a> {
     policies: BTreeMap<String, EndpointPolicy>,
     /// Containers that end when their connections have.
     draining: JoinSet<()>,
+    /// Requests for the labels of images. Docker may take half a minute for each.
+    saving: JoinSet<()>,
     /// Inspections that nothing waits for, and the container of each.
     inspections: JoinSet<(String, Result<Container, EngineError>)>,
     /// The newest inspection of each container. An event makes it obsolete.
@@ -119,6 +118,7 @@ impl<'a> Containers<'a> {
             assigned: Arc::default(),
             policies: BTreeMap::new(),
             draining: JoinSet::new(),
+            saving: JoinSet::new(),
             inspections: JoinSet::new(),
             inspecting: BTreeMap::new(),
             detours: Detours::default(),
@@ -158,6 +158,7 @@ impl<'a> Containers<'a> {
                         self.finish_inspection(task, &id, found).await;
                     }
                 }
+                Some(_) = self.saving.join_next() => {}
                 // A network has found its counterpart, and may have containers that were not known to be ours.
                 Ok(()) = conflicts.changed() => due = due.min(Instant::now() + INSPECTION_TIMEOUT),
                 () = cluster.next() => {
@@ -175,7 +176,7 @@ impl<'a> Containers<'a> {
         let (engine, wants_all) = (self.engine.clone(), std::mem::take(&mut self.has_removed));
         self.has_created = false;
         self.listing.spawn(async move {
-            let asked_s = unix_time().as_secs();
+            let asked = Instant::now();
             let running = engine.running().await?;
             let all = if wants_all {
                 Some(engine.containers().await?)
@@ -183,7 +184,7 @@ impl<'a> Containers<'a> {
                 None
             };
             Ok(Lists {
-                asked_s,
+                asked,
                 running,
                 all,
             })
@@ -203,23 +204,25 @@ impl<'a> Containers<'a> {
     async fn compare_all(
         &mut self,
         Lists {
-            asked_s,
+            asked,
             running,
             all,
         }: Lists,
     ) {
         if let Some(all) = all {
-            images::save_all(&self.driver.records, self.engine, &all).await;
             if self.has_created {
                 self.has_removed = true;
             } else {
                 images::forget_unused(&self.driver.records, &all);
                 self.driver.labelled.note_all(&all);
             }
+            let (records, engine) = (Arc::clone(&self.driver.records), self.engine.clone());
+            self.saving
+                .spawn(async move { images::save_all(&records, &engine, &all).await });
         }
         self.set_problems("", super::unreadable("container", &running));
         if running.unreadable.is_empty() {
-            interfaces::remove_others(self.driver, &running.objects, asked_s).await;
+            interfaces::remove_others(self.driver, &running.objects, asked.into()).await;
         }
         let listed = running.objects.into_iter().map(|it| (it.id.clone(), it));
         let before = std::mem::replace(&mut self.listed, listed.collect());
@@ -257,10 +260,13 @@ impl<'a> Containers<'a> {
                 attributes,
             } => {
                 self.has_created = true;
-                if images::need_image(&attributes)
-                    && let Ok(Some(listed)) = self.engine.listed(&container).await
-                {
-                    images::save(&self.driver.records, self.engine, &listed).await;
+                if images::need_image(&attributes) {
+                    let (records, engine) = (Arc::clone(&self.driver.records), self.engine.clone());
+                    self.saving.spawn(async move {
+                        if let Ok(Some(listed)) = engine.listed(&container).await {
+                            images::save(&records, &engine, &listed).await;
+                        }
+                    });
                 }
             }
             // Docker ends the task's predecessor next, and an inspection can take long on a busy host.
@@ -342,7 +348,11 @@ impl<'a> Containers<'a> {
     async fn inspected(&mut self, id: &str, found: Result<Container, EngineError>) {
         let short = id.get(..SHORT_ID).unwrap_or(id).to_owned();
         let (name, problems) = match found {
-            Ok(container) if container.is_running => {
+            Ok(mut container) if container.is_running => {
+                // A task stays one if it is renamed.
+                if let Some(known) = self.known.get(id) {
+                    container.swarm_service.clone_from(&known.swarm_service);
+                }
                 (container.name.clone(), self.compare(container).await)
             }
             Ok(_) => return self.forget(id),
@@ -382,7 +392,6 @@ impl<'a> Containers<'a> {
     /// Makes the endpoints of a running container what Docker says. Returns what could not be done.
     async fn compare(&mut self, mut container: Container) -> Vec<Problem> {
         let (driver, engine) = (self.driver, self.engine);
-        driver.labelled.note(&container);
         driver
             .namespaces
             .note_running(container.id.clone(), container.namespace.clone());
@@ -396,6 +405,7 @@ impl<'a> Containers<'a> {
             self.detours.forget(driver, &container.id);
             return problems;
         }
+        driver.labelled.note(&container);
         // Beside another driver, the ports may be that one's to ignore.
         let may_lack_ports =
             container.endpoints.len() == all.len() || self.lacks_endpoint(&container);
@@ -457,7 +467,8 @@ impl<'a> Containers<'a> {
             problems.extend(traefik::missing_port(&container));
         }
         if is_due {
-            match policies::read(driver, engine, &container.labels, &container.image).await {
+            let (labels, is_task) = (&container.labels, container.swarm_service.is_some());
+            match policies::read(driver, engine, labels, &container.image, is_task).await {
                 Ok((policy, ignored)) => {
                     self.policies.insert(container.id.clone(), policy);
                     problems.extend(ignored);
@@ -489,13 +500,17 @@ impl<'a> Containers<'a> {
         self.detours.forget(self.driver, id);
         self.stopping.remove(id);
         self.listed.remove(id);
-        self.driver.labelled.forget(id);
         self.abort_inspection(id);
         self.set_problems(id, Vec::new());
     }
 
     /// The services of the cluster may have changed.
     async fn assign_all(&mut self) {
+        let Some(view) = self.driver.view() else {
+            // All are due once the node has rejoined its cluster.
+            self.plane = Weak::new();
+            return;
+        };
         let plane = self
             .driver
             .agent
@@ -504,15 +519,19 @@ impl<'a> Containers<'a> {
             .map(Arc::downgrade)
             .unwrap_or_default();
         let is_new = !std::mem::replace(&mut self.plane, plane).ptr_eq(&self.plane);
-        let view = self.view();
         let before = std::mem::replace(&mut self.assigned, Arc::clone(&view));
         let is_all_due = is_new || before.networks != view.networks;
         if !is_all_due && before.services == view.services {
             return;
         }
         let is_due = |container: &&Container| {
-            let [was, is] =
-                [&before, &view].map(|view| view.services.get(&service(&container.labels, view)?));
+            let [was, is] = [&before, &view].map(|view| {
+                view.services.get(&service(
+                    container.swarm_service.as_deref(),
+                    &container.labels,
+                    view,
+                )?)
+            });
             is_all_due || was != is
         };
         let mut failed = Vec::new();
@@ -537,8 +556,11 @@ impl<'a> Containers<'a> {
     /// Makes a container's endpoints tasks of its service, on that service's networks, and gives them their rules.
     async fn assign(&self, container: &Container) -> Vec<Problem> {
         let mut problems = Vec::new();
-        let view = self.view();
-        let service = service(&container.labels, &view);
+        // Without it, a container would seem to have no service, and so none of its rules.
+        let Some(view) = self.driver.view() else {
+            return problems;
+        };
+        let service = service(container.swarm_service.as_deref(), &container.labels, &view);
         let known = service.and_then(|id| view.services.get(&id));
         for endpoint in self.attachments(container) {
             let is_there = |id: &ServiceId| {
@@ -546,7 +568,7 @@ impl<'a> Containers<'a> {
                 service.is_some_and(|service| service.networks.contains_key(&endpoint.vni))
             };
             // A task outlives its service by the time that it needs to stop.
-            let is_removed = known.is_none() && container.labels.contains_key(SWARM_SERVICE);
+            let is_removed = known.is_none() && container.swarm_service.is_some();
             let wanted = service
                 .filter(is_there)
                 .or(endpoint.service.filter(|_| is_removed));
@@ -573,15 +595,6 @@ impl<'a> Containers<'a> {
             }
         }
         problems
-    }
-
-    /// Empty in a static cluster.
-    fn view(&self) -> Arc<ClusterView> {
-        let access = self.driver.agent.access();
-        access.map_or_else(
-            |_static| Arc::default(),
-            |access| access.view.borrow().clone(),
-        )
     }
 
     /// Tells the other nodes whether the task takes connections.
@@ -695,9 +708,12 @@ fn problem_unless_gone(what: &str, outcome: Result<(), ApiError>) -> Option<Prob
     Some(Problem::failed(what, error).outage())
 }
 
-/// The service of which a container with these labels is a task.
-fn service(labels: &BTreeMap<String, String>, view: &ClusterView) -> Option<ServiceId> {
-    let by_name = labels.get(SERVICE).and_then(|name| view.service(name));
-    let by_id = || labels.get(SWARM_SERVICE).map(|id| service_id(id));
-    by_name.map(|service| service.id).or_else(by_id)
+/// The service of which a container is a task. No label takes a task of Docker Swarm from its service, and from its rules.
+fn service(
+    swarm_service: Option<&str>,
+    labels: &BTreeMap<String, String>,
+    view: &ClusterView,
+) -> Option<ServiceId> {
+    let by_name = || Some(view.service(labels.get(SERVICE)?)?.id);
+    swarm_service.map(service_id).or_else(by_name)
 }

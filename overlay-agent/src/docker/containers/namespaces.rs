@@ -4,11 +4,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
+    time::{Duration, Instant},
 };
 
+use overlay_model::Attachment;
 use parking_lot::Mutex;
 
-use super::networks::Networks;
+/// How long an endpoint may belong to a container that is still starting.
+const START_TIME: Duration = Duration::from_mins(2);
 
 /// All of it is in memory only, and outlives a connection to Docker. After a restart of the agent, the first comparison of
 /// the containers rebuilds it.
@@ -21,8 +24,8 @@ struct State {
     running: BTreeMap<String, PathBuf>,
     /// Those of containers whose ports come from a label.
     with_labelled_ports: BTreeSet<PathBuf>,
-    /// Those of starting tasks on Docker's ingress network, with their networks, by endpoint.
-    closing: BTreeMap<String, (PathBuf, Networks)>,
+    /// When the recent endpoints were made, by identifier. The time of day may jump.
+    attached: BTreeMap<String, Instant>,
     /// The endpoints whose containers ran when the connection to Docker ended, until Docker lists its containers again.
     ran_before: BTreeSet<String>,
 }
@@ -31,6 +34,10 @@ impl Namespaces {
     /// Whether the container with this network namespace is known to run.
     pub(in crate::docker) fn is_running(&self, namespace: &Path) -> bool {
         self.0.lock().running.values().any(|it| it == namespace)
+    }
+
+    pub(super) fn of_running(&self, container: &str) -> Option<PathBuf> {
+        self.0.lock().running.get(container).cloned()
     }
 
     pub(super) fn note_running(&self, container: String, namespace: PathBuf) {
@@ -59,25 +66,24 @@ impl Namespaces {
         self.0.lock().with_labelled_ports.insert(namespace);
     }
 
-    /// The task with this endpoint must not start before its interfaces on Docker's own networks are closed.
-    pub(in crate::docker) fn begin_closing(
+    pub(in crate::docker) fn note_attached(&self, endpoint: String, now: Instant) {
+        let attached = &mut self.0.lock().attached;
+        // Docker may take long for a list that was asked for earlier.
+        attached.retain(|_, since| now.duration_since(*since) < 2 * START_TIME);
+        attached.insert(endpoint, now);
+    }
+
+    /// Whether an endpoint's container may not have run yet when Docker was `asked` for those that run. `started` is when the agent did.
+    pub(super) fn may_be_starting(
         &self,
-        endpoint: String,
-        namespace: PathBuf,
-        networks: Networks,
-    ) {
-        self.0
-            .lock()
-            .closing
-            .insert(endpoint, (namespace, networks));
-    }
-
-    pub(in crate::docker) fn closing(&self, endpoint: &str) -> Option<(PathBuf, Networks)> {
-        self.0.lock().closing.get(endpoint).cloned()
-    }
-
-    pub(in crate::docker) fn end_closing(&self, endpoint: &str) {
-        self.0.lock().closing.remove(endpoint);
+        endpoint: &Attachment,
+        started: Instant,
+        asked: Instant,
+    ) -> bool {
+        let attached = self.0.lock().attached.get(&endpoint.id).copied();
+        // An endpoint gets its aliases when an agent has seen its container run.
+        let since = attached.or(endpoint.aliases.is_empty().then_some(started));
+        since.is_some_and(|since| asked.duration_since(since) <= START_TIME)
     }
 
     /// The connection to Docker has ended while the containers of these endpoints ran.
@@ -88,5 +94,29 @@ impl Namespaces {
     /// The endpoints of all interruptions since the last call.
     pub(super) fn take_interrupted(&self) -> BTreeSet<String> {
         std::mem::take(&mut self.0.lock().ran_before)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::attachment;
+
+    /// By the time of day, these endpoints were made in 1970.
+    #[test]
+    fn a_step_of_the_clock_ends_no_start() {
+        let (namespaces, started) = (Namespaces::default(), Instant::now());
+        let (new, inherited, mut seen) = (attachment(1), attachment(2), attachment(3));
+        seen.aliases.push("web".to_owned());
+        namespaces.note_attached(new.id.clone(), started + START_TIME);
+
+        let starting = |after: u32| {
+            let asked = started + Duration::from_secs(1) + START_TIME * after;
+            [&new, &inherited, &seen].map(|it| namespaces.may_be_starting(it, started, asked))
+        };
+
+        assert_eq!(starting(0), [true, true, false]);
+        assert_eq!(starting(1), [true, false, false]);
+        assert_eq!(starting(2), [false; 3]);
     }
 }

@@ -10,9 +10,12 @@ use overlay_docker::{
 use overlay_model::{ForeignNetwork, SearchOrder};
 use parking_lot::Mutex;
 
-use crate::docker::{
-    driver::{DockerDriver, Scope},
-    networks::search_rank,
+use crate::{
+    docker::{
+        driver::{DockerDriver, Scope},
+        networks::search_rank,
+    },
+    host_network::foreign::OtherNetworks,
 };
 
 /// Docker's resolver has no names on its default bridge.
@@ -22,12 +25,12 @@ const DEFAULT_BRIDGE: &str = "bridge";
 const MAX_INSPECTED: usize = 4096;
 
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(in crate::docker) struct Networks {
+pub(super) struct Networks {
     /// In the order in which they are searched for names, without Docker's `ingress`.
     searched: Vec<Searched>,
     has_priorities: bool,
     /// The IPv4 subnet of Docker's `ingress`, if the container is on it.
-    pub(super) ingress: Option<IpNet>,
+    ingress: Option<IpNet>,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -91,14 +94,11 @@ impl Networks {
         self.foreign().map(|(_, it)| it.name.as_str()).collect()
     }
 
-    /// The number of networks with our driver.
-    pub(super) fn ours(&self) -> usize {
-        self.searched.len() - self.foreign().count()
-    }
-
-    /// Whether the container's foreign interfaces are set down if it has rules.
-    pub(in crate::docker) fn may_close(&self) -> bool {
-        self.ingress.is_some() && self.foreign().next().is_none()
+    pub(super) fn others(&self) -> OtherNetworks {
+        OtherNetworks {
+            ingress: self.ingress,
+            has_added: self.foreign().next().is_some(),
+        }
     }
 
     /// For the endpoint in the network with this identifier. Most containers get the default, which need not be saved.

@@ -3,17 +3,20 @@
 //! From Docker 28 on, the container's first process waits in the network namespace while the driver is called. Its cgroup
 //! has the container's identifier, and Docker's list has the rest.
 
-use std::{fs, os::unix::fs::MetadataExt as _, path::Path, sync::Arc, time::Duration};
+use std::{
+    fs, iter,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use overlay_api::ApiError;
 use overlay_docker::engine::{Engine, ListedContainer};
-use overlay_model::{
-    ClusterView, TaskState, Vni,
-    policy::{EndpointPolicy, Origin},
-};
+use overlay_model::{ClusterView, TaskState, Vni, policy::EndpointPolicy};
 use tokio::{task::spawn_blocking, time::timeout};
 
-use super::{SWARM_SERVICE, networks::Networks, policies, service};
+use super::{networks::Networks, policies, service};
 use crate::{
     docker::{driver::DockerDriver, labels::SERVICE},
     owner::Amendment,
@@ -26,8 +29,8 @@ const TIMEOUT: Duration = Duration::from_secs(6);
 /// How long a task waits for the managers to copy its new service. Without it, the task could not find its peers at first.
 const SERVICE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How many of the latest process IDs are searched.
-const LATEST: usize = 8192;
+/// How many of the latest process IDs are tried before all processes are listed.
+const LATEST: usize = 1024;
 
 /// Digits of a container's identifier.
 const ID_LENGTH: usize = 64;
@@ -39,19 +42,19 @@ pub(in crate::docker) struct Starting {
     networks: Networks,
 }
 
+/// The identifier of the container whose first process waits in a namespace.
+pub(in crate::docker) async fn identify(namespace: &Path) -> Option<String> {
+    let namespace = namespace.to_owned();
+    spawn_blocking(move || container_in(&namespace))
+        .await
+        .ok()?
+}
+
 impl Starting {
-    /// The container that is being started in a namespace.
-    pub(in crate::docker) async fn find(
-        driver: &DockerDriver,
-        namespace: &Path,
-        vni: Vni,
-    ) -> Option<Self> {
+    /// `None` unless Docker says in time that the container is being started.
+    pub(in crate::docker) async fn find(driver: &DockerDriver, id: &str, vni: Vni) -> Option<Self> {
         let engine = driver.connection.engine()?;
-        let namespace = namespace.to_owned();
-        let id = spawn_blocking(move || container_in(&namespace))
-            .await
-            .ok()??;
-        timeout(TIMEOUT, Self::read(driver, &engine, &id, vni))
+        timeout(TIMEOUT, Self::read(driver, &engine, id, vni))
             .await
             .ok()?
     }
@@ -76,21 +79,7 @@ impl Starting {
 
     /// The policy of its endpoint until [`Self::apply`], if its rules are known.
     pub(in crate::docker) fn pending(&self) -> Option<EndpointPolicy> {
-        let policy = self.policy.as_ref()?;
-        let of_service = policy
-            .service
-            .as_ref()
-            .is_some_and(|it| !it.rules.is_empty());
-        Some(EndpointPolicy {
-            origin: Origin::Pending,
-            expects_rules: of_service || !policy.rules.is_empty(),
-            ..EndpointPolicy::default()
-        })
-    }
-
-    /// Its networks, if Docker's `ingress` is among them.
-    pub(in crate::docker) fn closable(&self) -> Option<Networks> {
-        self.networks.ingress.map(|_| self.networks.clone())
+        Some(EndpointPolicy::pending(self.policy.as_ref()?.has_lists()))
     }
 
     /// `network` is Docker's identifier.
@@ -121,42 +110,54 @@ async fn policy(
     listed: &ListedContainer,
     vni: Vni,
 ) -> Option<EndpointPolicy> {
-    let labels = &listed.labels;
-    let read = policies::read(driver, engine, labels, &listed.image).await;
+    let (labels, of_swarm) = (&listed.labels, listed.swarm_service.as_deref());
+    let read = policies::read(driver, engine, labels, &listed.image, of_swarm.is_some()).await;
     let (mut policy, _) = read.ok()?;
-    if labels.contains_key(SWARM_SERVICE) || labels.contains_key(SERVICE) {
+    if of_swarm.is_some() || labels.contains_key(SERVICE) {
         let mut views = driver.agent.access().ok()?.view.clone();
-        if labels.contains_key(SWARM_SERVICE) {
+        if of_swarm.is_some() {
             let is_known = |view: &Arc<ClusterView>| {
-                let known = service(labels, view).and_then(|id| view.services.get(&id));
+                let known = service(of_swarm, labels, view).and_then(|id| view.services.get(&id));
                 known.is_some_and(|it| it.networks.contains_key(&vni))
             };
             drop(timeout(SERVICE_TIMEOUT, views.wait_for(is_known)).await);
         }
         let view = views.borrow().clone();
-        let known = view.services.get(&service(labels, &view)?)?;
+        let known = view.services.get(&service(of_swarm, labels, &view)?)?;
         known.networks.get(&vni)?;
         policy.service = Some((&**known).into());
     }
     Some(policy)
 }
 
-/// The identifier of the container whose recent process is in a network namespace.
+/// The identifier of the container that has a process in a network namespace.
 fn container_in(namespace: &Path) -> Option<String> {
     let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
     let wanted = identity(namespace)?;
-    let load = fs::read_to_string("/proc/loadavg").ok()?;
-    let last: u32 = load.split_whitespace().next_back()?.parse().ok()?;
     // The agent's own threads enter namespaces, too.
     let own = fs::read_to_string("/proc/self/cgroup").ok()?;
-    (1..=last).rev().take(LATEST).find_map(|pid| {
-        let process = Path::new("/proc").join(pid.to_string());
+    processes(Path::new("/proc")).find_map(|process| {
         identity(&process.join("ns/net")).filter(|found| *found == wanted)?;
         let cgroups = fs::read_to_string(process.join("cgroup")).ok()?;
         container_of(&cgroups)
             .filter(|_| cgroups != own)
             .map(str::to_owned)
     })
+}
+
+/// The directories of all processes, after those of the latest IDs. A new process may have a lower ID than one that was just started:
+/// they wrap around.
+fn processes(proc: &Path) -> impl Iterator<Item = PathBuf> {
+    let load = fs::read_to_string(proc.join("loadavg")).unwrap_or_default();
+    let last = load.split_whitespace().next_back();
+    let last: u32 = last.and_then(|it| it.parse().ok()).unwrap_or_default();
+    let listed = iter::once_with(move || fs::read_dir(proc))
+        .flatten()
+        .flatten()
+        .flatten();
+    let all = listed.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let ids = (1..=last).rev().take(LATEST).chain(all);
+    ids.map(move |pid| proc.join(pid.to_string()))
 }
 
 /// The innermost container in a list of cgroups.
@@ -168,6 +169,18 @@ fn container_of(cgroups: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_process_is_found_after_the_identifiers_have_wrapped_around() {
+        let proc = tempfile::tempdir().unwrap();
+        fs::write(proc.path().join("loadavg"), "0.10 0.20 0.30 1/200 300\n").unwrap();
+        fs::create_dir(proc.path().join("30000")).unwrap();
+
+        let found: Vec<PathBuf> = processes(proc.path()).collect();
+
+        assert_eq!(found.first(), Some(&proc.path().join("300")));
+        assert_eq!(found.last(), Some(&proc.path().join("30000")));
+    }
 
     #[test]
     fn both_cgroup_drivers_name_the_container() {

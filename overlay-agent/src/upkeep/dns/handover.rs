@@ -27,7 +27,7 @@ pub(super) fn must_wait(shared: &Shared, namespace: NamespaceId) -> Option<bool>
             .iter()
             .any(|(position, _)| *position < order.position);
         // It also ignores network policies. That matters where a name has several owners, on one network or on several.
-        let has_policy = !endpoint.policy.rules.is_empty()
+        let has_policy = endpoint.policy.has_lists()
             || shared.names.with_policies.borrow().contains(&endpoint.vni);
         let is_known = shared.settings.docker.is_for_swarm && endpoint.is_dockers;
         if !is_known || has_other_order || has_policy && has_several_networks {

@@ -27,7 +27,7 @@ pub(super) fn retain(
         let (service, local) = (zone.service_behind(place), directory.at(place));
         let has_lists = sender.has_lists()
             || service.is_some_and(|it| policy::is_in_labels(&it.labels))
-            || local.is_some_and(|it| !it.policy.rules.is_empty());
+            || local.is_some_and(|it| it.policy.has_lists());
         if !has_lists || local.is_some_and(|it| it.id == asker.id) {
             return true;
         }

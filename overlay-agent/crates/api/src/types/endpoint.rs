@@ -207,7 +207,7 @@ impl EndpointInfo {
                 .filter_map(|address| pools.address_for(address, attachment.transit))
                 .collect(),
             source_check: attachment.is_unchecked.then_some(SourceCheck::Off),
-            rules: attachment.policy.rules.clone(),
+            rules: attachment.policy.container_rules(),
             groups: attachment.groups.iter().copied().collect(),
             warnings: Vec::new(),
         }

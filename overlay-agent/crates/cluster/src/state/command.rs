@@ -8,7 +8,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_model::{
     Availability, ClusterId, ClusterNetwork, ClusterService, NetworkId, NodeId, PortSpec, Role,
-    ServiceId, Vni, policy,
+    ServiceId, Vni,
 };
 use serde::{Deserialize, Serialize};
 
@@ -72,14 +72,6 @@ impl Command {
 }
 
 impl Change {
-    /// Whether it sets or changes a policy, which every node must be able to enforce.
-    pub fn has_policy(&self) -> bool {
-        matches!(self, Self::UpdateNetwork { options, .. } if options.keys().ne([ClusterNetwork::DIRECT_ROUTING]))
-            || matches!(self, Self::CreateNetwork(spec) if policy::is_in_options(&spec.options))
-            || matches!(self, Self::CreateService(spec) if policy::is_in_labels(&spec.labels))
-            || matches!(self, Self::UpdateService { edit, .. } if policy::is_in_labels(&edit.add_labels))
-    }
-
     /// Whether it is a change that managers before 0.6.0 would refuse.
     pub(crate) fn changes_direct_routing(&self) -> bool {
         matches!(self, Self::UpdateNetwork { options, .. } if options.contains_key(ClusterNetwork::DIRECT_ROUTING))

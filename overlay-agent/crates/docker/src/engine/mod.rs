@@ -189,6 +189,13 @@ impl Engine {
         self.containers_with(&json!({"label": [label]})).await
     }
 
+    /// The containers that are tasks of Docker Swarm, whether they run or not.
+    pub async fn task_containers(&self) -> Result<Vec<ListedContainer>, EngineError> {
+        let mut listed = self.labelled(replies::SWARM_SERVICE).await?;
+        listed.retain(|it| it.swarm_service.is_some());
+        Ok(listed)
+    }
+
     async fn containers_with(&self, filter: &Value) -> Result<Vec<ListedContainer>, EngineError> {
         let path = format!("/containers/json?all=1&{}", filters(filter));
         let reply = fetch(&self.socket, Method::GET, &self.target(&path), None).await?;

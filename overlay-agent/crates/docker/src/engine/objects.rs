@@ -67,6 +67,8 @@ pub struct Container {
     pub image: String,
     /// Its own labels, and those of its image.
     pub labels: BTreeMap<String, String>,
+    /// The identifier of the service of Docker Swarm whose task it is.
+    pub swarm_service: Option<String>,
     pub is_running: bool,
     /// Why its last start has failed, if it has a restart policy.
     pub restart_error: Option<String>,
@@ -263,13 +265,15 @@ pub enum EngineEvent {
 }
 
 /// A container in a list. Unlike an inspection, a list does not wait for a container that is starting.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ListedContainer {
     pub id: String,
     pub names: Vec<String>,
     /// The identifier of its image.
     pub image: String,
     pub labels: BTreeMap<String, String>,
+    /// As in [`Container`].
+    pub swarm_service: Option<String>,
     /// Such as `created` or `running`.
     pub state: String,
     /// Such as `healthy`; empty without a health check.

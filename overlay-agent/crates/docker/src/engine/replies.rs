@@ -24,6 +24,10 @@ use super::{
 };
 use crate::{NETWORK_OPTION, is_our_driver, message::PortBinding};
 
+/// The labels that Docker Swarm gives the container of a task.
+pub(super) const SWARM_SERVICE: &str = "com.docker.swarm.service.id";
+const SWARM_TASK: &str = "com.docker.swarm.task.id";
+
 /// Docker's default, seconds.
 const STOP_TIMEOUT_S: i64 = 10;
 
@@ -177,6 +181,7 @@ pub(super) fn container(found: ContainerReply) -> Container {
     let networks = found.network_settings.networks.into_iter();
     let restarts = !["", "no"].contains(&&*found.host_config.restart_policy.name);
     Container {
+        swarm_service: swarm_service([&name], &found.config.labels),
         joins: joins(&found.host_config),
         is_net_admin: is_net_admin(&found.host_config),
         restart_error: Some(found.state.error).filter(|error| restarts && !error.is_empty()),
@@ -195,6 +200,18 @@ pub(super) fn container(found: ContainerReply) -> Container {
         id,
         name,
     }
+}
+
+/// `docker commit` copies the labels of a task into an image, so they prove nothing alone. Docker Swarm also ends the name of a
+/// task's container with the task's identifier.
+fn swarm_service<'a>(
+    names: impl IntoIterator<Item = &'a String>,
+    labels: &Labels,
+) -> Option<String> {
+    let end = format!(".{}", labels.get(SWARM_TASK)?);
+    let mut names = names.into_iter();
+    names.find(|name| name.ends_with(&end))?;
+    labels.get(SWARM_SERVICE).cloned()
 }
 
 fn joins(config: &HostConfig) -> Option<String> {
@@ -245,6 +262,7 @@ pub(super) fn listed_container(found: ListedReply) -> ListedContainer {
     // As in `Up 3 hours (healthy)`.
     let (_, health) = found.status.split_once('(').unwrap_or_default();
     ListedContainer {
+        swarm_service: swarm_service(&found.names, &found.labels),
         joins: joins(&found.host_config),
         id: found.id,
         names: found.names,

@@ -133,3 +133,22 @@ fn a_port_that_is_only_exposed_counts_as_listed() {
         );
     }
 }
+
+#[test]
+fn the_labels_of_a_task_make_no_other_container_a_task() {
+    let labels = json!({"com.docker.swarm.service.id": "s1", "com.docker.swarm.task.id": "t1"});
+    for (name, expected) in [
+        ("/web.1.t1", Some("s1")),
+        ("/copy", None),
+        ("/web.1.t2", None),
+    ] {
+        let inspected = json!({"Name": name, "Config": {"Labels": labels}});
+        let listed = json!({"Names": [name], "Labels": labels});
+
+        let inspected = replies::container(replies::read(inspected).unwrap());
+        let listed = replies::listed_container(replies::read(listed).unwrap());
+
+        assert_eq!(inspected.swarm_service.as_deref(), expected, "{name}");
+        assert_eq!(listed.swarm_service.as_deref(), expected, "{name}");
+    }
+}

@@ -74,7 +74,7 @@ impl Membership<'_> {
         };
         if store.version() == 0 && self.lifecycle.docker_node().is_none() {
             self.followed = Some(store.docker.clone());
-            return self.without_record(engine, store, (host, docker)).await;
+            return Box::pin(self.without_record(engine, store, (host, docker))).await;
         }
         if store.record.admission.is_some() {
             self.followed.clone_from(&store.record.followed);

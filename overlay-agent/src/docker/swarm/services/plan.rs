@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use overlay_cluster::state::Change;
+use overlay_cluster::state::{Change, ServiceEdit};
 use overlay_datapath::control::policy::Subject;
 use overlay_docker::engine::{EngineNetwork, EngineService, EngineTask, Listing};
 use overlay_model::{
@@ -188,6 +188,7 @@ impl Survey {
             if wanted.is_some() || self.is_ours(service) {
                 kept.insert(service_id(&service.id));
             }
+            changes.extend(rules_step(service, view));
             changes.extend(wanted.into_iter().flat_map(|wanted| wanted.steps(view)));
         }
         let is_gone = |known: &ClusterService| {
@@ -394,6 +395,40 @@ impl Survey {
             )
         })
     }
+}
+
+/// The step that gives a service of the cluster its new rules, and nothing else. They must not wait until Docker has allocated the
+/// rest of an update, and must not be refused with it.
+fn rules_step(service: &EngineService, view: &ClusterView) -> Option<Step> {
+    let known = view.services.get(&service_id(&service.id))?;
+    let rules = Rules::of_labels(&service.labels);
+    let is_new = |(name, list): &(String, String)| known.labels.get(name) != Some(list);
+    let mut add_labels: BTreeMap<String, String> = rules.labels().filter(is_new).collect();
+    if add_labels.is_empty() {
+        return None;
+    }
+    // Only a list that is named there goes with its label.
+    let keys = Direction::BOTH
+        .into_iter()
+        .filter(|it| rules.get(*it).is_some());
+    let mut labelled: Vec<&str> = known.listed(ClusterService::LABELLED).collect();
+    for key in keys.map(Direction::key) {
+        if !labelled.contains(&key) {
+            labelled.push(key);
+        }
+    }
+    add_labels.insert(ClusterService::LABELLED.to_owned(), labelled.join(","));
+    Some(Step {
+        service: service.name.clone(),
+        action: "apply its rules".to_owned(),
+        change: Change::UpdateService {
+            service: known.id,
+            edit: Box::new(ServiceEdit {
+                add_labels,
+                ..ServiceEdit::default()
+            }),
+        },
+    })
 }
 
 /// The services by their fixed virtual IPs.

@@ -575,3 +575,19 @@ fn no_port_is_in_a_mesh_that_may_be_less_protected_than_dockers() {
     assert_eq!(ports("8080:80 8081:81", encrypted(), false), [0; 0]);
     assert_eq!(ports("8080:80 8081:81", encrypted(), true), [8080, 8081]);
 }
+
+#[test]
+fn new_rules_apply_although_the_rest_of_an_update_cannot() {
+    const LABEL: &str = "overlay.allow-from";
+    let (mut view, open) = (empty(), web(1, "", &[]));
+    settle(&survey(std::slice::from_ref(&open)), &mut view);
+    let mut guarded = web(1, "", &[(LABEL, "api")]);
+    // Docker has no virtual IP left there.
+    guarded.networks.insert("n2".to_owned(), Vec::new());
+
+    let known = settle(&survey(&[guarded]), &mut view).unwrap();
+    assert_eq!(known.labels.get(LABEL).map(String::as_str), Some("api"));
+
+    let known = settle(&survey(&[open]), &mut view).unwrap();
+    assert_eq!(known.labels.get(LABEL), None);
+}

@@ -1,12 +1,14 @@
 //! The lists that apply to one endpoint, and what they say about a peer.
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use ipnet::IpNet;
 use overlay_common::policy::{HOST, INTERNET, PRIVATE, class_of};
 use overlay_model::{
     Attachment, ClusterNetwork, IdentityEntry, Target,
-    policy::{Direction, EndpointPolicy, Names, Origin, Rules, targets},
+    policy::{
+        self, Direction, EndpointPolicy, Interface, Names, Origin, RuleState, Rules, targets,
+    },
     rule::{self, Peer, Ports, Rule},
 };
 use serde::{Deserialize, Serialize};
@@ -101,27 +103,51 @@ impl Subject {
 
     /// An endpoint without rules of its own.
     pub fn of_network(network: &ClusterNetwork) -> Self {
+        Self::of_options(&network.options)
+    }
+
+    /// The same by the options of its network.
+    pub fn of_options(options: &BTreeMap<String, String>) -> Self {
         Self {
-            network: Rules::of_options(&network.options),
-            is_audited: network.is_audited(),
+            network: Rules::of_options(options),
+            is_audited: policy::is_audited(options),
             ..Self::default()
         }
     }
 
+    /// Also in audit mode, in which the programs only record what the rules would do.
+    fn rules(&self) -> RuleState {
+        let has_lists = self.has_lists();
+        if self.own.expects_rules || has_lists && self.own.origin == Origin::Pending {
+            RuleState::Unknown
+        } else if has_lists {
+            RuleState::Present
+        } else {
+            RuleState::Absent
+        }
+    }
+
+    pub fn enforced_rules(&self) -> RuleState {
+        if self.is_audited {
+            RuleState::Absent
+        } else {
+            self.rules()
+        }
+    }
+
+    /// Whether the programs judge its packets.
     pub fn has_policy(&self) -> bool {
-        self.is_audited || self.own.expects_rules || self.has_lists()
+        self.is_audited || self.rules() != RuleState::Absent
     }
 
     pub fn has_lists(&self) -> bool {
-        let service = self.own.service.as_ref();
-        !self.network.is_empty()
-            || !self.own.rules.is_empty()
-            || service.is_some_and(|service| !service.rules.is_empty())
+        !self.network.is_empty() || self.own.has_lists()
     }
 
-    /// Whether it is closed until its labels are read.
+    /// Whether the programs cannot judge its packets until its labels are read.
     pub fn is_pending(&self) -> bool {
-        self.has_policy() && self.own.origin == Origin::Pending
+        self.rules().closes(Interface::Watched)
+            || self.is_audited && self.own.origin == Origin::Pending
     }
 
     /// The ports to which its own published ports and those of its service lead.
@@ -144,7 +170,13 @@ impl Subject {
         let service = self.own.service.as_ref();
         let network = Vec::from_iter(read(Source::Network, &self.network));
         let mut own = Vec::from_iter(service.and_then(|it| read(Source::Service, &it.rules)));
-        own.extend(read(Source::Container, &self.own.rules));
+        // Any one `allow-from` admits a client, so beside the network's, that of an image would open the container.
+        let of_container = if direction == Direction::From && !network.is_empty() {
+            self.own.rules.clone()
+        } else {
+            self.own.container_rules()
+        };
+        own.extend(read(Source::Container, &of_container));
         let published = self.published_targets().map(|ports| Rule {
             peer: Peer::Host,
             ports,
@@ -197,5 +229,67 @@ impl Subject {
             let rule = list.rules.iter().flatten().find(allows)?;
             Some((list.source, rule))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use overlay_model::{ServiceId, policy::ServicePolicy};
+
+    use super::*;
+
+    fn both(list: &str) -> Rules {
+        Rules {
+            allow_from: Some(list.to_owned()),
+            allow_to: Some(list.to_owned()),
+        }
+    }
+
+    /// Whether it may be called by 192.0.2.1, and call it.
+    fn admitted(subject: &Subject) -> [bool; 2] {
+        let other = Counterpart::outside([192, 0, 2, 1].into(), false, &[]);
+        Direction::BOTH.map(|direction| subject.admits(direction, &other))
+    }
+
+    #[test]
+    fn the_list_of_an_image_restricts_and_never_opens() {
+        let mut subject = Subject::default();
+        subject.own.fallback = both("none");
+        assert_eq!(admitted(&subject), [false; 2]);
+
+        subject.own.fallback = both("any");
+        let (mut on_network, mut of_service) = (subject.clone(), subject.clone());
+        on_network.network = both("none");
+        of_service.own.service = Some(ServicePolicy {
+            id: ServiceId::from_random(1),
+            name: "web".to_owned(),
+            stack: None,
+            rules: both("none"),
+            published: Vec::new(),
+        });
+
+        assert_eq!(admitted(&subject), [true; 2]);
+        assert_eq!(admitted(&on_network), [false; 2]);
+        assert_eq!(admitted(&of_service), [false; 2]);
+    }
+
+    #[test]
+    fn only_a_container_that_can_have_no_rules_is_open_before_its_labels_are_read() {
+        for (expects_rules, network, expected) in [
+            (false, Rules::default(), RuleState::Absent),
+            (true, Rules::default(), RuleState::Unknown),
+            (false, both("any"), RuleState::Unknown),
+        ] {
+            let subject = Subject {
+                own: EndpointPolicy::pending(expects_rules),
+                network,
+                ..Subject::default()
+            };
+
+            let is_closed = expected == RuleState::Unknown;
+            assert_eq!(subject.enforced_rules(), expected);
+            assert_eq!(subject.is_pending(), is_closed);
+            assert_eq!(expected.closes(Interface::Unwatched), is_closed);
+        }
     }
 }
