@@ -55,6 +55,7 @@ mod tests {
             (old.path(), Some(own)),
             (&released("32a1cb62"), Some(own)),
             (&released("a55b46cd"), Some(HostGateway::Docker)),
+            (&released("bf5fd903"), Some(HostGateway::Docker)),
         ] {
             Store::has_legacy_addresses(data).unwrap();
 

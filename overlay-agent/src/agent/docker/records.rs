@@ -375,6 +375,7 @@ mod tests {
             "tests/format-1-04bf3d4a",
             "tests/format-1-32a1cb62",
             "tests/format-1-a55b46cd",
+            "tests/format-1-bf5fd903",
         ] {
             let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
 
@@ -398,6 +399,7 @@ mod tests {
             "tests/format-1-04bf3d4a",
             "tests/format-1-32a1cb62",
             "tests/format-1-a55b46cd",
+            "tests/format-1-bf5fd903",
         ] {
             let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
 
@@ -414,17 +416,20 @@ mod tests {
     }
 
     #[test]
-    fn the_tasks_of_a55b46cd_keep_dockers_gateway() {
-        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-a55b46cd");
+    fn the_tasks_since_a55b46cd_keep_dockers_gateway() {
+        for directory in ["tests/format-1-a55b46cd", "tests/format-1-bf5fd903"] {
+            let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
 
-        let found = crate::owner::Store::open(&data, &data)
-            .unwrap()
-            .load()
-            .unwrap();
+            let found = crate::owner::Store::open(&data, &data)
+                .unwrap()
+                .load()
+                .unwrap();
 
-        let bridged =
-            |it: &&overlay_model::Attachment| it.has_docker_gateway() && it.bridge_port.is_some();
-        assert_eq!(found.iter().filter(bridged).count(), 2);
+            let bridged = |it: &&overlay_model::Attachment| {
+                it.has_docker_gateway() && it.bridge_port.is_some()
+            };
+            assert_eq!(found.iter().filter(bridged).count(), 2);
+        }
     }
 
     #[test]

@@ -171,7 +171,12 @@ mod tests {
     #[test]
     fn the_records_since_04bf3d4a_open_with_dockers_token_and_no_other() {
         // Since 0.6.0, the copy leaves out the services that Docker has.
-        for (commit, services) in [("04bf3d4a", 3), ("32a1cb62", 3), ("a55b46cd", 1)] {
+        for (commit, services) in [
+            ("04bf3d4a", 3),
+            ("32a1cb62", 3),
+            ("a55b46cd", 1),
+            ("bf5fd903", 1),
+        ] {
             let directory = format!("{}/tests/format-1-{commit}", env!("CARGO_MANIFEST_DIR"));
             let [stored, token] = &["record.json", "docker-token"]
                 .map(|name| std::fs::read_to_string(format!("{directory}/{name}")).unwrap());

@@ -50,6 +50,11 @@ const RELEASES: &[Release] = &[
         commit: "a55b46cd",
         unlock_key: "SWMKEY-1-BXQU5BmLLNjc3tzRBiUvX5MaaWkl0kBgJ7S3i3XCCb4",
     },
+    Release {
+        version: "0.7.0",
+        commit: "bf5fd903",
+        unlock_key: "SWMKEY-1-rQq4oXiqGP5ZtiDh0OIBsAwTywy9ZYY/pFriaZ2VBOs",
+    },
 ];
 
 fn fixture(release: &Release, name: &str) -> PathBuf {
