@@ -16,17 +16,18 @@ use crate::{
     process, workspace,
 };
 
-/// The latest release, 0.6.0.
-pub(super) const LATEST: &str = "a55b46cd";
+/// The latest release, 0.7.0.
+pub(super) const LATEST: &str = "bf5fd903";
 
 /// All releases before it.
-pub(super) const OLDER: [&str; 6] = [
+pub(super) const OLDER: [&str; 7] = [
     "5d0eb7a",
     FIRST_PACKAGED,
     "0ec6b298",
     "132201e9",
     "04bf3d4a",
     "32a1cb62",
+    "a55b46cd",
 ];
 
 /// 0.1.0 with a Debian package.
