@@ -21,6 +21,7 @@ mod host;
 mod manual;
 mod mesh;
 mod names;
+mod protection;
 mod proxy;
 mod recovery;
 mod release;

@@ -175,6 +175,11 @@ impl Booted {
         Ok(())
     }
 
+    /// The network namespace of a host. One that is off has a new one, in which it will boot.
+    pub fn namespace(&self, place: usize) -> &Namespace {
+        &self.underlay.machines()[place].namespace
+    }
+
     pub fn session(&self) -> &Session {
         &self.session
     }

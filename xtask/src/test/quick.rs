@@ -94,6 +94,7 @@ pub(super) const FEATURES: &[&str] = &[
     "docker_serves_the_ports_and_the_egress",
     "policies_hold_at_dockers_gateway",
     "guarding::",
+    "short_history_of_faults",
     "with_docker_26",
     "only_chooses_its_gateway",
     "a_rolling_update_under_load",
