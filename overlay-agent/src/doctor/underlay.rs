@@ -3,7 +3,7 @@
 use overlay_api::{advice::check_log, types::Check};
 use overlay_datapath::control::{Table, Underlay as _, XdpStatus, planner::overhead};
 use overlay_kernel::netlink::Socket;
-use overlay_model::{ClusterNetwork, Encap, HostPolicy, Node, UnderlayRoute, Xdp};
+use overlay_model::{ClusterNetwork, Encap, HostPolicy, UnderlayRoute, Xdp};
 
 use super::{chain, fail, ok, some_of, warn};
 use crate::{
@@ -80,7 +80,6 @@ pub(super) fn routes(shared: &Shared) -> Check {
     let unroutable: Vec<String> = desired
         .others()
         .filter(|node| !summary.underlay_routes.contains_key(&node.address))
-        .filter(|node| !Node::is_placeholder(node.address, desired.nodes.len()))
         .map(|node| format!("{} ({})", node.name, node.address))
         .collect();
     if unroutable.is_empty() {

@@ -312,7 +312,7 @@ impl Cluster {
 }
 
 /// The nodes' underlay addresses. Where several members have one, as after a host was set up anew, it
-/// is the one that is this node, or answers, or joined last.
+/// is the one that is this node, or answers, or joined last. One with a placeholder has none: packets for it would take the default route.
 fn addresses(
     this: NodeId,
     view: &ClusterView,
@@ -323,8 +323,14 @@ fn addresses(
         let answers = !failed.contains(&member.id);
         (member.id == this, answers, member.joined, member.id)
     };
-    let installed = view.members.values();
-    for member in installed.filter(|member| !member.data_path.is_unspecified()) {
+    let family = view.members.get(&this).map(|it| it.data_path);
+    let placeholders = family.map(|it| Node::placeholders(it, view.members.len()));
+    let placeholders: BTreeSet<IpAddr> = placeholders.into_iter().flatten().collect();
+    let has_address = |member: &&Member| {
+        !member.data_path.is_unspecified()
+            && (member.id == this || !placeholders.contains(&member.data_path))
+    };
+    for member in view.members.values().filter(has_address) {
         let holder = holders.entry(member.data_path).or_insert(member);
         if rank(member) > rank(holder) {
             *holder = member;
