@@ -7,7 +7,7 @@ use std::{
 };
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use overlay_kernel::netlink::{Error, Resolved, Route, Socket};
+use overlay_kernel::netlink::{Error, Namespace, Resolved, Route, Socket};
 use overlay_model::Attachment;
 
 use super::{DNS_ADDRESSES, InterfaceConfig, pair::ignore_existing};
@@ -65,6 +65,27 @@ pub(crate) fn inherit_default(
     }
     let ifindex = socket.link_by_name(interface)?.ifindex;
     add_to_main(socket, &(everywhere(gateway), gateway), ifindex)
+}
+
+/// Keeps a container's packets for an endpoint's network from taking its default route once the endpoint is gone. They would leave the
+/// host in cleartext. `subnets` are those of the network, as far as they are known.
+pub(crate) fn bar_subnets(endpoint: &Attachment, subnets: &[IpNet]) -> Result<(), Error> {
+    let mut socket = Socket::open_in(&Namespace::open(&endpoint.netns)?)?;
+    let v4 = endpoint
+        .ipv4
+        .map(|(address, length)| (address.into(), length));
+    let v6 = endpoint
+        .ipv6
+        .map(|(address, length)| (address.into(), length));
+    for (address, length) in v4.into_iter().chain(v6) {
+        let own = IpNet::new_assert(address, length).trunc();
+        let others = subnets.iter().copied();
+        let others = others.filter(|it| *it != own && it.addr().is_ipv4() == address.is_ipv4());
+        for subnet in [own].into_iter().chain(others) {
+            socket.add_unreachable_route(subnet)?;
+        }
+    }
+    Ok(())
 }
 
 fn add_to_main(socket: &mut Socket, via: &(IpNet, IpAddr), ifindex: u32) -> Result<(), Error> {

@@ -313,8 +313,9 @@ fn restore(
     let ends = host_network.host_ends()?.into_iter();
     let ends: BTreeMap<u32, String> = ends.map(|end| (end.ifindex, end.name)).collect();
     let mut directory = Directory::default();
-    for lost in store.lost() {
-        super::bridge_port::close_abandoned(&lost, desired);
+    let lost = store.lost();
+    super::unguarded::close_lost(&lost, desired);
+    for lost in lost {
         store.remove(&lost.id)?;
     }
     for mut attachment in store.load()? {

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use overlay_kernel::netlink::{self, Namespace};
 use overlay_model::{
-    Attachment, chain,
+    Attachment, Desired, chain,
     policy::{Interface, RuleState},
 };
 use tracing::warn;
@@ -16,6 +16,7 @@ use super::{RulesInForce, Store, bridge_port};
 use crate::host_network::{
     docker_gateway,
     foreign::{self, OtherNetworks},
+    routes,
 };
 
 /// The endpoints of one container; never empty.
@@ -53,6 +54,33 @@ pub(crate) fn close_unguarded(data_dir: &Path, run_dir: &Path, only: Option<&str
 pub(super) fn close_abandoned(endpoints: Vec<Attachment>, run_dir: &Path) {
     for endpoint in with_rules(endpoints, run_dir).iter().flatten() {
         bridge_port::close(endpoint);
+    }
+}
+
+/// Closes the containers of endpoints whose files are lost, until they get new ones. The agent cannot follow their rules meanwhile, so
+/// these are unknown, whatever they were.
+pub(super) fn close_lost(endpoints: &[Attachment], desired: &Desired) {
+    for endpoint in endpoints.iter().filter(|it| it.is_dockers) {
+        bridge_port::close(endpoint);
+        let namespace = &endpoint.netns;
+        let all = endpoints.iter().filter(|it| it.netns == *namespace);
+        let all: Container = all.cloned().map(Arc::new).collect();
+        let closed = OtherNetworks::find(namespace, &all).and_then(|others| {
+            if others.are_extra() {
+                foreign::guard(namespace, &all, RuleState::Unknown)?;
+            }
+            Ok(())
+        });
+        let network = desired.network_by_vni(endpoint.vni);
+        let barred = routes::bar_subnets(endpoint, network.map_or(&[], |it| &it.network.subnets));
+        let errors = [closed, barred].into_iter().filter_map(Result::err);
+        for error in errors.filter(|it| !it.is_not_found()) {
+            warn!(
+                error = chain(&error),
+                endpoint = endpoint.name,
+                "could not close a container whose endpoint is lost; until it has a new one, its packets may take its other interfaces"
+            );
+        }
     }
 }
 

@@ -178,6 +178,21 @@ impl Socket {
             .map_err(|failure| failure.during("add", self.describe_route(route)))
     }
 
+    /// Makes a subnet unreachable whenever no other route to it is left, so that its packets never take a default route.
+    pub fn add_unreachable_route(&mut self, subnet: IpNet) -> Result<(), Error> {
+        let route = Route {
+            metric: Some(u32::MAX),
+            ..Route::on_link(subnet.network(), subnet.prefix_len(), 0)
+        };
+        let mut message = route.message();
+        message.header.kind = RouteType::Unreachable;
+        message.header.scope = RouteScope::Universe;
+        let attributes = &mut message.attributes;
+        attributes.retain(|it| !matches!(it, RouteAttribute::Oif(_)));
+        self.change(RouteNetlinkMessage::NewRoute(message), REPLACE)
+            .map_err(|failure| failure.during("add", format!("an unreachable route to {subnet}")))
+    }
+
     /// Adds a route, or replaces the one to the same destination.
     pub fn replace_route(&mut self, route: &Route) -> Result<(), Error> {
         self.change(RouteNetlinkMessage::NewRoute(route.message()), REPLACE)
