@@ -114,6 +114,8 @@ pub mod map {
     pub const CLIENT: &str = "CLIENT";
     /// `u32` backend → `Backend`.
     pub const BACKEND: &str = "BACKEND";
+    /// `TaskKey` → `u32` backend, for this node's tasks of services with published ports.
+    pub const LOCAL_TASK: &str = "LOCAL_TASK";
     /// Index → `Slots`: the rings of all services.
     pub const RING: &str = "RING";
     /// `FlowKey` → `Flow`: the connections.
@@ -223,7 +225,7 @@ pub mod map {
     pub const DEADLINE: &str = "DEADLINE";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 61] = [
+    pub const ALL: [&str; 62] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -285,6 +287,7 @@ pub mod map {
         DIRECT_STALL,
         HOLDER,
         DEADLINE,
+        LOCAL_TASK,
     ];
 }
 

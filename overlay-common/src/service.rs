@@ -118,6 +118,13 @@ shared! {
         /// If the service has published ports: a backend on the same node in the service's next network, or 0.
         pub next: u32,
     }
+
+    /// Key of `LOCAL_TASK`: a backend on this node, by what an entry node of the routing mesh knows of it.
+    pub struct TaskKey [24] {
+        pub address: Address,
+        pub vni: u32,
+        pub service: u32,
+    }
 }
 
 /// [`Ring::size`] of a ring that has one backend and takes no slot.

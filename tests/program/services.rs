@@ -9,7 +9,7 @@ use overlay_common::{
     flow::{Flow, FlowKey},
     interface::Interface,
     route::{BlockKey, NOBODY, Route},
-    service::{Backend, Ring, SLOTS, Slots, Vip},
+    service::{Backend, Ring, SLOTS, Slots, TaskKey, Vip},
 };
 
 use crate::fixture::{
@@ -128,6 +128,15 @@ impl Fixture {
             next: 0,
         };
         backends.insert(number, backend, 0).expect("insert");
+        if peer == 0 {
+            let mut tasks: HashMap<_, TaskKey, u32> = self.map(abi::map::LOCAL_TASK);
+            let task = TaskKey {
+                address: backend.address,
+                vni: VNI,
+                service: backend.service,
+            };
+            tasks.insert(task, number, 0).expect("insert");
+        }
     }
 
     pub(crate) fn remove_backend(&mut self, number: u32) {

@@ -12,7 +12,7 @@ use overlay_common::{
     endpoint::EndpointKey,
     service::{
         Backend, ClientKey, Port, PortKey, PortRange, PortRangeKey, RELEASED, RING_SINGLE, Ring,
-        Slots, Vip,
+        Slots, TaskKey, Vip,
     },
 };
 
@@ -37,6 +37,9 @@ static CLIENT: LpmTrie<ClientKey, u32> = LpmTrie::pinned(16384, BPF_F_NO_PREALLO
 static BACKEND: HashMap<u32, Backend> = HashMap::pinned(131_072, BPF_F_NO_PREALLOC);
 
 #[map]
+static LOCAL_TASK: HashMap<TaskKey, u32> = HashMap::pinned(65536, BPF_F_NO_PREALLOC);
+
+#[map]
 static RING: Array<Slots> = Array::pinned(1 << 15, 0);
 
 /// The service behind a virtual address.
@@ -45,6 +48,18 @@ pub(crate) fn vip(key: &EndpointKey) -> Option<&'static Vip> {
     // SAFETY: plain data; see [`super`]. One new connection may go to another service of the same network.
     let vip = unsafe { VIP.get(key) }?;
     (vip.service != RELEASED || !deadline::has_passed(Deadline::Refusals)).then_some(vip)
+}
+
+/// The number of a backend on this node; 0 if the service has none at that address.
+#[inline(never)]
+pub(crate) fn local_task(address: &Address, vni: u32, service: u32) -> u32 {
+    let key = TaskKey {
+        address: *address,
+        vni,
+        service,
+    };
+    // SAFETY: plain data; see [`super`]. With a wrong number, the connection ends together with another task.
+    unsafe { LOCAL_TASK.get(key) }.map_or(0, |number| *number)
 }
 
 /// False if no protocol has this port published at any address. It is much faster than a lookup.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use overlay_common::{
     flow::{FLOW_REVERSE, Flow, FlowKey},
     interface::Interface,
-    service::Backend,
+    service::{Backend, TaskKey},
 };
 use overlay_tests::interrupt;
 
@@ -281,6 +281,29 @@ fn the_task_that_the_entry_node_chose_gets_the_packet() {
 
         expect(&outcome, Walk::MeshDelivered);
         assert_eq!(outcome.packet[..6], CLIENT_MAC);
+    }
+}
+
+#[test]
+fn another_container_at_the_named_address_gets_nothing() {
+    let mut fixture = published();
+    for family in families_here() {
+        let mut tasks: HashMap<_, TaskKey, u32> = fixture.map(abi::map::LOCAL_TASK);
+        let task = TaskKey {
+            address: family.client.into(),
+            vni: VNI,
+            service: 1,
+        };
+        tasks.remove(&task).expect("a task");
+        let of_other_service = TaskKey { service: 2, ..task };
+        (tasks.insert(of_other_service, family.backend + 2, 0)).expect("insert");
+        let mut frame = from_entry_node(&family, UDP, FAR, 0);
+        name_task(&mut frame, family.client);
+
+        let outcome = fixture.run(FROM_UNDERLAY, &encapsulated(PEER_VTEP, &frame));
+
+        expect(&outcome, Walk::MeshDelivered);
+        assert_eq!(outcome.packet[..6], SERVER_MAC);
     }
 }
 

@@ -27,6 +27,13 @@ pub struct BackendEntry {
     pub next: Option<BackendId>,
 }
 
+/// A task of this node, as another node names it in the routing mesh.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub struct TaskKey {
+    pub place: OverlayAddress,
+    pub service: u32,
+}
+
 /// A virtual address.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct VipEntry {

@@ -42,7 +42,7 @@ mod transit;
 pub mod typed;
 mod underlay;
 
-pub use backend::{BackendEntry, BackendId, SLOTS, Slots, VipEntry};
+pub use backend::{BackendEntry, BackendId, SLOTS, Slots, TaskKey, VipEntry};
 pub use balanced::{Balanced, ServiceChange, Task};
 pub use causes::chain;
 pub use cluster::{Claim, ClusterNetwork, ClusterView, Lease, Observed, Roots};

@@ -142,9 +142,10 @@ fn select(
     if let Some(named) = mesh::task_of(ethernet, &flow.server_address)
         && !is_same(&named, &flow.server_address)
     {
-        if map::endpoint::exists(&EndpointKey::new(flow.vni, named)) {
-            // Only the entry node knows the number of this backend.
-            (flow.server_address, flow.backend) = (named, 0);
+        // The entry node may not know that the address has gone to another container.
+        let backend = map::service::local_task(&named, flow.vni, flow.service);
+        if backend != 0 {
+            (flow.server_address, flow.backend) = (named, backend);
             return Ok(());
         }
         // The replies must tell the entry node, or it resets the connection when it hears that its task is gone.

@@ -16,7 +16,7 @@ use overlay_common::{
     policy::{BridgePort, Identity, Policy, PortsKey, RuleKey},
     reply::{ReplyKey, ReplyPath},
     route::{BlockKey, Route},
-    service::{Backend, ClientKey, Port, PortKey, PortRange, PortRangeKey, Slots, Vip},
+    service::{Backend, ClientKey, Port, PortKey, PortRange, PortRangeKey, Slots, TaskKey, Vip},
     socket::Namespace,
     switch::{ListenerKey, StationKey},
 };
@@ -114,6 +114,7 @@ define_maps! {
     Route => route: HashMap<MapData, EndpointKey, Route> = map::ROUTE,
     Block => block: LpmTrie<MapData, BlockKey, Route> = map::BLOCK,
     Backend => backend: HashMap<MapData, u32, Backend> = map::BACKEND,
+    LocalTask => local_task: HashMap<MapData, TaskKey, u32> = map::LOCAL_TASK,
     Ring => ring: Array<MapData, Slots> = map::RING,
     Ports => ports: LpmTrie<MapData, PortsKey, u32> = map::RULE_PORTS,
     Rule => rule: LpmTrie<MapData, RuleKey, u64> = map::RULE,

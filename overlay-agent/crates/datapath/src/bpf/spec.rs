@@ -263,6 +263,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::new::<(), ()>(map::DIRECT_STALL, MapType::RingBuf),
         table_spec(Table::Holder).sized(addresses),
         MapSpec::new::<u32, u64>(map::DEADLINE, MapType::Array).declared(DEADLINES),
+        table_spec(Table::LocalTask).sized(backends),
     ]
 }
 

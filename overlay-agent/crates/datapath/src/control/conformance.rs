@@ -166,6 +166,13 @@ pub(super) fn rows() -> Vec<Row> {
         Row::Endpoint(place(1, "fd00::5"), endpoint(9)),
         Row::Backend(BackendId(3), backend(Some(PeerId(2)))),
         Row::Backend(BackendId(4), backend(None)),
+        Row::LocalTask(
+            overlay_model::TaskKey {
+                place: place(1, "10.1.0.5"),
+                service: 7,
+            },
+            BackendId(4),
+        ),
         Row::Ring(0, [3; SLOTS]),
         Row::Ring(1, [4; SLOTS]),
         Row::Vip(place(1, "10.1.0.9"), vip(32)),

@@ -100,6 +100,7 @@ mod tests {
             Table::Policy,
             Table::BridgePort,
             Table::Identity,
+            Table::LocalTask,
             Table::Block,
             Table::Route,
             Table::PeerDevice,

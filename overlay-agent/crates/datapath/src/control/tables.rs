@@ -12,7 +12,8 @@ use overlay_model::{
     BackendEntry, BackendId, BridgePortEntry, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER,
     IdentityEntry, InterfaceEntry, NamespaceEntry, NetworkEntry, NodeEntry, OverlayAddress,
     PeerDevice, PeerEntry, PeerId, PolicyEntry, PortEntry, PortKey, PortPrefix, PortsKey,
-    RangeEntry, Replier, ReplyPathEntry, RouteEntry, RuleKey, Slots, Target, VipEntry, Vni,
+    RangeEntry, Replier, ReplyPathEntry, RouteEntry, RuleKey, Slots, Target, TaskKey, VipEntry,
+    Vni,
     switch::{ListenerKey, LocalMac},
 };
 
@@ -33,6 +34,8 @@ define_tables! {
     Block((Vni, IpNet), RouteEntry) in blocks,
     /// Tasks of services.
     Backend(BackendId, BackendEntry) in backends,
+    /// The tasks of this node that the routing mesh may name.
+    LocalTask(TaskKey, BackendId) in local_tasks,
     /// The backends in the slots of the services' rings. An entry has several [`Slots`].
     Ring(u32, Slots) in slots,
     /// The ports of the rules' sets.
@@ -99,6 +102,13 @@ impl fmt::Display for Key {
             }
             Self::Block((vni, block)) => write!(f, "{block} in vni {vni}"),
             Self::Backend(BackendId(number)) => write!(f, "backend {number}"),
+            Self::LocalTask(TaskKey { place, service }) => {
+                write!(
+                    f,
+                    "{} in vni {} of service {service}",
+                    place.address, place.vni
+                )
+            }
             Self::Ring(entry) => write!(f, "slots {entry}"),
             Self::Ports(PortsKey {
                 set,
@@ -242,6 +252,7 @@ impl Tables {
             backends.split_off(&first);
             backends.extend(local.range(first..).map(|(id, entry)| (*id, *entry)));
         }
+        self.local_tasks = Arc::clone(&other.local_tasks);
         self.slots = Arc::clone(&other.slots);
         self
     }

@@ -1,5 +1,5 @@
-//! `PORT`, `PORT_RANGE`, `CLIENT`, `VIP` and `BACKEND`: published ports with their clients, virtual addresses, and the
-//! tasks behind them.
+//! `PORT`, `PORT_RANGE`, `CLIENT`, `VIP`, `BACKEND` and `LOCAL_TASK`: published ports with their clients, virtual addresses,
+//! and the tasks behind them.
 
 use std::net::Ipv6Addr;
 
@@ -8,7 +8,7 @@ use overlay_common::{
     endpoint::EndpointKey,
     service::{
         self, Backend, PORT_BY_CLIENT, PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST,
-        PORT_OF_DOCKER, PORT_REMOTE_TASKS, PORT_RESTRICTED, Port, PortRange, PortRangeKey,
+        PORT_OF_DOCKER, PORT_REMOTE_TASKS, PORT_RESTRICTED, Port, PortRange, PortRangeKey, TaskKey,
         VIP_BY_CLIENT, Vip,
     },
 };
@@ -185,6 +185,25 @@ impl Codec for VipEntry {
             ring: RingSpan::decode(value.ring)?,
             service: value.service,
             is_by_client: value.flags & VIP_BY_CLIENT != 0,
+        })
+    }
+}
+
+impl Codec for overlay_model::TaskKey {
+    type Encoded = TaskKey;
+
+    fn encode(self) -> TaskKey {
+        TaskKey {
+            address: self.place.address.into(),
+            vni: self.place.vni.into(),
+            service: self.service,
+        }
+    }
+
+    fn decode(key: TaskKey) -> Option<Self> {
+        Some(Self {
+            place: OverlayAddress::decode(EndpointKey::new(key.vni, key.address))?,
+            service: key.service,
         })
     }
 }

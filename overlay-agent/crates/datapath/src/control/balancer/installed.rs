@@ -7,7 +7,7 @@ use std::{
 
 use overlay_model::{
     BackendEntry, BackendId, Balanced, ClientKey, OverlayAddress, PeerId, PortEntry, PortKey,
-    PublishMode, PublishedPort, RingSpan, SLOTS, Slots, Task, VipEntry, Vni,
+    PublishMode, PublishedPort, RingSpan, SLOTS, Slots, Task, TaskKey, VipEntry, Vni,
 };
 
 use super::{Extent, TableUpdate, numbers::Numbers};
@@ -310,7 +310,15 @@ impl Installed {
         vips.chain(ports)
             .chain(clients)
             .chain(backends)
+            .chain(self.local_tasks().map(|(key, _)| Key::LocalTask(key)))
             .chain(slots)
+    }
+
+    /// Also those that take no new connections: the entry node may not know that yet.
+    fn local_tasks(&self) -> impl Iterator<Item = (TaskKey, BackendId)> + '_ {
+        let (service, all) = (self.number, self.backends.iter());
+        all.filter(|(_, backend)| backend.node.is_none() && !self.ports.is_empty())
+            .map(move |(&place, backend)| (TaskKey { place, service }, backend.id))
     }
 
     /// The changes since the state `before`.
@@ -322,6 +330,7 @@ impl Installed {
         peers: &BTreeMap<IpAddr, PeerId>,
     ) -> TableUpdate {
         let mut rows = self.backend_rows(peers);
+        rows.extend(self.local_tasks().map(|(key, id)| Row::LocalTask(key, id)));
         for (ring_key, ring) in &self.rings {
             let is_same = before.rings.get(ring_key) == Some(ring);
             if extent == Extent::Everything || !is_same {

@@ -52,6 +52,7 @@ impl State {
                 Row::Endpoint(_, entry) => Key::Interface(entry.ifindex),
                 Row::LocalMac(_, ifindex) => Key::Interface(*ifindex),
                 Row::Transit(_, place) => Key::Endpoint(*place),
+                Row::LocalTask(_, backend) => Key::Backend(*backend),
                 Row::PortRange(prefix, entry) => Key::Port(prefix.range(entry)),
                 Row::Peer(..)
                 | Row::Network(..)

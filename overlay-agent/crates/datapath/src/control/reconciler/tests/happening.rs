@@ -251,6 +251,7 @@ pub(super) fn spoil(row: &mut Row) {
         Row::PortRange(_, entry) => entry.first += 1,
         Row::Rule(_, set) => *set += 1,
         Row::Identity(_, entry) => entry.stack += 1,
+        Row::LocalTask(_, backend) => backend.0 += 1,
         Row::Holder(_, stamp) => *stamp += 1,
         Row::BridgePort(_, entry) => entry.endpoint += 1,
         Row::ReplyPath(_, entry) => entry.ifindex += 1,
