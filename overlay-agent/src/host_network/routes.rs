@@ -241,6 +241,11 @@ pub(crate) fn default_interface(socket: &mut Socket, like: IpAddr) -> Option<u32
     default_route(socket, like).map(|default| default.ifindex)
 }
 
+/// The host's source address on its default route.
+pub(crate) fn default_source(like: IpAddr) -> Option<IpAddr> {
+    default_route(&mut Socket::open().ok()?, like)?.preferred_source
+}
+
 pub(super) fn default_route(socket: &mut Socket, like: IpAddr) -> Option<Resolved> {
     socket.lookup(probe(everywhere(like)), None).ok()
 }

@@ -17,7 +17,10 @@ use super::{
     docker_defaults::{CONTROL_PORT, keep_avoiding},
     relocate::{log_move, moved_behind_nat, with_addresses},
 };
-use crate::member::addresses::{self, NodeAddresses, any_address, is_local};
+use crate::{
+    host_network::routes,
+    member::addresses::{self, NodeAddresses, any_address, is_local},
+};
 
 /// Docker's addresses, unless the configuration names others.
 pub(crate) fn docker_addresses(
@@ -76,6 +79,23 @@ fn may_be_translated(docker: &DockerNode, configured: &SwarmSettings) -> bool {
         Some(chosen) if Some(chosen) != docker.advertise => false,
         Some(_) | None => has_own_address(configured) || !has_had_it(),
     }
+}
+
+/// Whether a node stays at its data-path address, although that may not be Docker's. An administrator may have chosen it, as that of a
+/// VPN, before the cluster followed Docker. `of_default_route` is the address that a node of 0.7.0 took while Docker's was missing.
+fn stays(
+    (before, now): (Option<&DockerNode>, &DockerNode),
+    data_path: IpAddr,
+    of_default_route: Option<IpAddr>,
+) -> bool {
+    let has_docker_moved = before.map_or(now.data_path.is_some(), |before| {
+        (before.advertise, before.data_path) != (now.advertise, now.data_path)
+    });
+    let is_alone = now
+        .data_path
+        .or(now.advertise)
+        .is_some_and(|it| it.is_loopback());
+    !has_docker_moved && !is_alone && of_default_route != Some(data_path)
 }
 
 impl Lifecycle {
@@ -153,6 +173,17 @@ impl Lifecycle {
         docker: &DockerNode,
         is_reconfigured: bool,
     ) -> Result<NodeAddresses, ApiError> {
+        let of_default_route = routes::default_source(local.data_path);
+        if !is_reconfigured
+            && local.behind.is_none()
+            && stays(
+                (local.docker.as_ref(), docker),
+                local.data_path,
+                of_default_route,
+            )
+        {
+            return Ok(NodeAddresses::of(local));
+        }
         let options = SwarmOptions {
             data_path: docker.data_path,
             ..files::swarm_options(&docker.root).unwrap_or_default()
@@ -185,5 +216,35 @@ impl Lifecycle {
             None
         };
         Ok(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_change_of_dockers_addresses_takes_a_node_off_a_private_link() {
+        let [public, private, next] =
+            [[192, 0, 2, 1], [10, 8, 0, 1], [192, 0, 2, 9]].map(IpAddr::from);
+        let at = |advertise| DockerNode {
+            id: "node".to_owned(),
+            root: "/var/lib/docker".into(),
+            advertise: Some(advertise),
+            data_path: None,
+        };
+
+        for (before, now, own, expected) in [
+            (None, public, private, true),
+            (Some(public), public, private, true),
+            (Some(public), next, private, false),
+            // It has taken a substitute.
+            (Some(private), private, public, false),
+        ] {
+            let docker = (before.map(at), at(now));
+            let found = stays((docker.0.as_ref(), &docker.1), own, Some(public));
+
+            assert_eq!(found, expected, "{docker:?} at {own}");
+        }
     }
 }
