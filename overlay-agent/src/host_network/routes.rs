@@ -2,6 +2,7 @@
 //! network of their source address, because any other network would drop them as spoofed.
 
 use std::{
+    collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     ops::RangeInclusive,
 };
@@ -71,21 +72,40 @@ pub(crate) fn inherit_default(
 /// host in cleartext. `subnets` are those of the network, as far as they are known.
 pub(crate) fn bar_subnets(endpoint: &Attachment, subnets: &[IpNet]) -> Result<(), Error> {
     let mut socket = Socket::open_in(&Namespace::open(&endpoint.netns)?)?;
-    let v4 = endpoint
-        .ipv4
-        .map(|(address, length)| (address.into(), length));
-    let v6 = endpoint
-        .ipv6
-        .map(|(address, length)| (address.into(), length));
-    for (address, length) in v4.into_iter().chain(v6) {
-        let own = IpNet::new_assert(address, length).trunc();
-        let others = subnets.iter().copied();
-        let others = others.filter(|it| *it != own && it.addr().is_ipv4() == address.is_ipv4());
-        for subnet in [own].into_iter().chain(others) {
-            socket.add_unreachable_route(subnet)?;
+    let mut barred = barred(endpoint, subnets).into_iter();
+    barred.try_for_each(|subnet| socket.add_unreachable_route(subnet))
+}
+
+/// Undoes [`bar_subnets`] for an endpoint that is back. Docker connects no container to a subnet for which it has a route already.
+pub(crate) fn unbar_subnets(endpoint: &Attachment, subnets: &[IpNet]) -> Result<(), Error> {
+    let mut socket = Socket::open_in(&Namespace::open(&endpoint.netns)?)?;
+    for subnet in barred(endpoint, subnets) {
+        match socket.delete_unreachable_route(subnet) {
+            Err(error) if !error.is_not_found() => return Err(error),
+            Ok(()) | Err(_) => {}
         }
     }
     Ok(())
+}
+
+fn barred(endpoint: &Attachment, subnets: &[IpNet]) -> BTreeSet<IpNet> {
+    let v4 = endpoint
+        .ipv4
+        .map(|(own, length)| IpNet::new_assert(own.into(), length));
+    let v6 = endpoint
+        .ipv6
+        .map(|(own, length)| IpNet::new_assert(own.into(), length));
+    let has_family = |subnet: &IpNet| {
+        endpoint
+            .addresses()
+            .any(|own| own.is_ipv4() == subnet.addr().is_ipv4())
+    };
+    let others = subnets.iter().copied().filter(has_family);
+    v4.into_iter()
+        .chain(v6)
+        .map(|it| it.trunc())
+        .chain(others)
+        .collect()
 }
 
 fn add_to_main(socket: &mut Socket, via: &(IpNet, IpAddr), ifindex: u32) -> Result<(), Error> {

@@ -12,7 +12,8 @@ use tracing::warn;
 use super::{Allocation, Owner, addresses::Chosen};
 use crate::host_network::{
     DNS_V4, DNS_V6, InterfaceConfig, KernelHostNetwork, Pair, PairSpec, host_interface,
-    routes::everywhere, temporary_interface,
+    routes::{self, everywhere},
+    temporary_interface,
 };
 
 /// Opens the network namespace of a container.
@@ -114,7 +115,18 @@ impl Owner {
             .host_network()
             .configure_pair(&mut pair, &namespace, &config)
             .map_err(|error| refused(&error))?;
-        self.arrived(present, (path, &namespace), pair.interface)
+        let entered = self.arrived(present, (path, &namespace), pair.interface)?;
+        let desired = self.shared.desired();
+        let network = desired.network_by_vni(entered.vni);
+        let subnets = network.map_or(&[][..], |it| &it.network.subnets);
+        if let Err(error) = routes::unbar_subnets(&entered, subnets) {
+            warn!(
+                error = chain(&error),
+                endpoint = entered.name,
+                "could not remove the container's unreachable routes; restart it before you connect it to this network again"
+            );
+        }
+        Ok(entered)
     }
 
     /// The endpoint whose interface has this name in its container now.

@@ -35,7 +35,9 @@ pub(crate) fn close_unguarded(data_dir: &Path, run_dir: &Path, only: Option<&str
     containers.retain(|all| only.is_none_or(|id| all.iter().any(|it| it.id == id)));
     let closed = containers.into_iter().filter_map(|all| {
         let endpoint = &all[0].name;
-        let outcomes = [close_new_port(&all), close_extra(&all)];
+        // An endpoint gets its aliases when the agent has seen its container run.
+        let is_starting = all.iter().any(|it| it.aliases.is_empty());
+        let outcomes = [close_new_port(&all), if is_starting { close_extra(&all) } else { Ok(false) }];
         for error in outcomes.iter().filter_map(|it| it.as_ref().err()) {
             if !error.is_not_found() {
                 warn!(error = chain(error), endpoint, "could not close one of the container's interfaces; its network policy does not apply there yet");
@@ -50,38 +52,52 @@ pub(crate) fn close_unguarded(data_dir: &Path, run_dir: &Path, only: Option<&str
     closed.collect()
 }
 
-/// Closes Docker's gateway for containers that are about to lose these endpoints, and the programs at their ports with them.
+/// Closes the containers that are about to lose these endpoints, and the programs at their ports with them. They may never get new ones,
+/// so those without rules keep Docker's gateway.
 pub(super) fn close_abandoned(endpoints: Vec<Attachment>, run_dir: &Path) {
-    for endpoint in with_rules(endpoints, run_dir).iter().flatten() {
-        bridge_port::close(endpoint);
+    for endpoint in endpoints.iter().filter(|it| it.is_dockers) {
+        warn_of_open(endpoint, routes::bar_subnets(endpoint, &[]));
     }
+    with_rules(endpoints, run_dir).iter().for_each(close_all);
 }
 
 /// Closes the containers of endpoints whose files are lost, until they get new ones. The agent cannot follow their rules meanwhile, so
 /// these are unknown, whatever they were.
 pub(super) fn close_lost(endpoints: &[Attachment], desired: &Desired) {
-    for endpoint in endpoints.iter().filter(|it| it.is_dockers) {
-        bridge_port::close(endpoint);
-        let namespace = &endpoint.netns;
-        let all = endpoints.iter().filter(|it| it.netns == *namespace);
-        let all: Container = all.cloned().map(Arc::new).collect();
-        let closed = OtherNetworks::find(namespace, &all).and_then(|others| {
-            if others.are_extra() {
-                foreign::guard(namespace, &all, RuleState::Unknown)?;
-            }
-            Ok(())
-        });
-        let network = desired.network_by_vni(endpoint.vni);
-        let barred = routes::bar_subnets(endpoint, network.map_or(&[], |it| &it.network.subnets));
-        let errors = [closed, barred].into_iter().filter_map(Result::err);
-        for error in errors.filter(|it| !it.is_not_found()) {
-            warn!(
-                error = chain(&error),
-                endpoint = endpoint.name,
-                "could not close a container whose endpoint is lost; until it has a new one, its packets may take its other interfaces"
-            );
+    for container in containers(endpoints.to_vec()) {
+        for endpoint in &container {
+            let network = desired.network_by_vni(endpoint.vni);
+            let subnets = network.map_or(&[][..], |it| &it.network.subnets);
+            warn_of_open(endpoint, routes::bar_subnets(endpoint, subnets));
         }
+        close_all(&container);
     }
+}
+
+fn close_all(endpoints: &Container) {
+    for endpoint in endpoints {
+        bridge_port::close(endpoint);
+    }
+    warn_of_open(&endpoints[0], close_extra(endpoints).map(drop));
+}
+
+fn warn_of_open(endpoint: &Attachment, closed: Result<(), netlink::Error>) {
+    if let Some(error) = closed.err().filter(|it| !it.is_not_found()) {
+        warn!(
+            error = chain(&error),
+            endpoint = endpoint.name,
+            "could not close a container that is losing its endpoint; until it has a new one, its packets may take its other interfaces"
+        );
+    }
+}
+
+fn containers(endpoints: Vec<Attachment>) -> Vec<Container> {
+    let mut containers: BTreeMap<_, Container> = BTreeMap::new();
+    for endpoint in endpoints.into_iter().filter(|it| it.is_dockers) {
+        let all = containers.entry(endpoint.netns.clone()).or_default();
+        all.push(endpoint.into());
+    }
+    containers.into_values().collect()
 }
 
 /// Docker's containers that have rules, or may have some.
@@ -91,13 +107,9 @@ fn with_rules(endpoints: Vec<Attachment>, run_dir: &Path) -> Vec<Container> {
         let known = in_force.as_ref().map(|it| it.rules_of(endpoint));
         known.unwrap_or(RuleState::Unknown)
     };
-    let mut containers: BTreeMap<_, Container> = BTreeMap::new();
-    for endpoint in endpoints.into_iter().filter(|it| it.is_dockers) {
-        let all = containers.entry(endpoint.netns.clone()).or_default();
-        all.push(endpoint.into());
-    }
-    containers.retain(|_, all| all.iter().any(|it| rules(it).closes(Interface::Unwatched)));
-    containers.into_values().collect()
+    let mut all = containers(endpoints);
+    all.retain(|all| all.iter().any(|it| rules(it).closes(Interface::Unwatched)));
+    all
 }
 
 /// Returns whether the container has a port of Docker's gateway that no endpoint has taken yet.
@@ -113,12 +125,10 @@ fn close_new_port(endpoints: &Container) -> Result<bool, netlink::Error> {
     docker_gateway::set_port_closed(port.ifindex, true).map(|()| true)
 }
 
-/// Returns whether the container is a starting task with extra interfaces.
+/// Returns whether the container is a task with extra interfaces.
 fn close_extra(endpoints: &Container) -> Result<bool, netlink::Error> {
     let namespace = &endpoints[0].netns;
-    // An endpoint gets its aliases when the agent has seen its container run.
-    let is_starting = endpoints.iter().any(|it| it.aliases.is_empty());
-    if !is_starting || !OtherNetworks::find(namespace, endpoints)?.are_extra() {
+    if !OtherNetworks::find(namespace, endpoints)?.are_extra() {
         return Ok(false);
     }
     foreign::guard(namespace, endpoints, RuleState::Unknown).map(|()| true)

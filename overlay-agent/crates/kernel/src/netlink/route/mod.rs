@@ -172,6 +172,19 @@ impl Route {
     }
 }
 
+fn unreachable_route(subnet: IpNet) -> RouteMessage {
+    let route = Route {
+        metric: Some(u32::MAX),
+        ..Route::on_link(subnet.network(), subnet.prefix_len(), 0)
+    };
+    let mut message = route.message();
+    message.header.kind = RouteType::Unreachable;
+    message.header.scope = RouteScope::Universe;
+    let attributes = &mut message.attributes;
+    attributes.retain(|it| !matches!(it, RouteAttribute::Oif(_)));
+    message
+}
+
 impl Socket {
     pub fn add_route(&mut self, route: &Route) -> Result<(), Error> {
         self.change(RouteNetlinkMessage::NewRoute(route.message()), CREATE)
@@ -180,17 +193,18 @@ impl Socket {
 
     /// Makes a subnet unreachable whenever no other route to it is left, so that its packets never take a default route.
     pub fn add_unreachable_route(&mut self, subnet: IpNet) -> Result<(), Error> {
-        let route = Route {
-            metric: Some(u32::MAX),
-            ..Route::on_link(subnet.network(), subnet.prefix_len(), 0)
-        };
-        let mut message = route.message();
-        message.header.kind = RouteType::Unreachable;
-        message.header.scope = RouteScope::Universe;
-        let attributes = &mut message.attributes;
-        attributes.retain(|it| !matches!(it, RouteAttribute::Oif(_)));
-        self.change(RouteNetlinkMessage::NewRoute(message), REPLACE)
-            .map_err(|failure| failure.during("add", format!("an unreachable route to {subnet}")))
+        self.change(
+            RouteNetlinkMessage::NewRoute(unreachable_route(subnet)),
+            REPLACE,
+        )
+        .map_err(|failure| failure.during("add", format!("an unreachable route to {subnet}")))
+    }
+
+    pub fn delete_unreachable_route(&mut self, subnet: IpNet) -> Result<(), Error> {
+        self.change(RouteNetlinkMessage::DelRoute(unreachable_route(subnet)), 0)
+            .map_err(|failure| {
+                failure.during("delete", format!("the unreachable route to {subnet}"))
+            })
     }
 
     /// Adds a route, or replaces the one to the same destination.
