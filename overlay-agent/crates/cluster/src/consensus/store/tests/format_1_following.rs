@@ -4,6 +4,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
+    sync::Arc,
 };
 
 use overlay_model::{ClusterView, Role};
@@ -22,6 +23,9 @@ struct Release {
     version: &'static str,
     commit: &'static str,
     unlock_key: &'static str,
+    worker_networks: u32,
+    /// The services whose first task the manager saw after the worker had been copied.
+    idle_for_worker: &'static [&'static str],
 }
 
 const RELEASES: &[Release] = &[
@@ -29,31 +33,43 @@ const RELEASES: &[Release] = &[
         version: "0.2.0",
         commit: "0ec6b298",
         unlock_key: "SWMKEY-1-WWmQ9yohs1wQfjXtXPKg1EjJ8qiiswD03PRl4hnNstg",
+        worker_networks: 7,
+        idle_for_worker: &[],
     },
     Release {
         version: "0.3.0",
         commit: "132201e9",
         unlock_key: "SWMKEY-1-THZtDQAadcoM2iuHdobpKSWVpG3ELSncPxphryUkFIQ",
+        worker_networks: 7,
+        idle_for_worker: &[],
     },
     Release {
         version: "0.4.0",
         commit: "04bf3d4a",
         unlock_key: "SWMKEY-1-93HqeIclfzgB8Ve010Tx2e7v3KMPcNaOWUHpbqD/WBo",
+        worker_networks: 7,
+        idle_for_worker: &[],
     },
     Release {
         version: "0.5.0",
         commit: "32a1cb62",
         unlock_key: "SWMKEY-1-V2lyMQupEh7Yxeq0ZdWTZzyzZh8lnwnurO4uUfAlFjM",
+        worker_networks: 7,
+        idle_for_worker: &[],
     },
     Release {
         version: "0.6.0",
         commit: "a55b46cd",
         unlock_key: "SWMKEY-1-BXQU5BmLLNjc3tzRBiUvX5MaaWkl0kBgJ7S3i3XCCb4",
+        worker_networks: 7,
+        idle_for_worker: &[],
     },
     Release {
         version: "0.7.0",
         commit: "bf5fd903",
         unlock_key: "SWMKEY-1-rQq4oXiqGP5ZtiDh0OIBsAwTywy9ZYY/pFriaZ2VBOs",
+        worker_networks: 64,
+        idle_for_worker: &["shop_db", "shop_api"],
     },
 ];
 
@@ -122,7 +138,7 @@ async fn a_swarm_that_follows_docker_opens_with_its_rules_and_options() {
         let state = state(&disk).await;
 
         assert_whole(release, &state.view());
-        assert_eq!(state.worker_networks(), 7);
+        assert_eq!(state.worker_networks(), release.worker_networks);
         assert_eq!(disk.view().unwrap(), state.view());
     }
 }
@@ -132,7 +148,19 @@ fn its_worker_opens_its_files() {
     for release in RELEASES {
         let (_data, disk) = copy(release, "worker");
 
-        assert_whole(release, &disk.view().unwrap());
+        let mut view = disk.view().unwrap();
+        let (_manager, manager) = copy(release, "following");
+        let later = manager.view().unwrap();
+        for name in release.idle_for_worker {
+            let later = later.service(name).unwrap();
+            let service = Arc::make_mut(view.services.get_mut(&later.id).unwrap());
+            let idle = service
+                .labels
+                .insert("overlay.docker.idle".into(), "false".into());
+            assert_eq!(idle.as_deref(), Some("true"));
+            (service.version, service.updated) = (service.version + 1, later.updated);
+        }
+        assert_whole(release, &view);
         assert_eq!(disk.node().unwrap().unwrap().control.port(), 2378);
         let credentials = disk.certificates().load().unwrap().unwrap();
         assert_eq!(credentials.identity().role, Role::Worker);
