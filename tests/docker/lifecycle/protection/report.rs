@@ -32,7 +32,11 @@ impl Stage {
             if let Some(why) = contract.breach(&arrival) {
                 let (probe, receiver) = (arrival.probe, arrival.receiver);
                 let kind = format!("{:?} reached {receiver:?}, but {why}", probe.sender);
-                let example = format!("{:?} to {}", probe.way, probe.destination);
+                let whose = if arrival.is_direct { "its" } else { "another" };
+                let example = format!(
+                    "{:?} to {whose} address {}, sent at {:.3}",
+                    probe.way, probe.destination, probe.sent
+                );
                 leaks.entry(kind).or_default().add(arrival.arrived, example);
             }
         }
