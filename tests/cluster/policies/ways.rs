@@ -12,7 +12,7 @@ use overlay_tests::{Counters, Namespace, traffic::Exchange, words};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{
-    BLUE, PUBLIC, QUIET, Scene, address, eventually, expect,
+    BLUE, Member, PUBLIC, QUIET, Scene, address, eventually, expect,
     probe::{Outcome, Port},
 };
 
@@ -102,6 +102,35 @@ fn a_busy_flow_opens_no_other_port_and_ends_with_its_rule() {
 
         assert_eq!(send(), [0, 0]);
         scene.overlay(place, &["detach", "client"]);
+    }
+}
+
+/// The flow cache has one entry for a client and a virtual IP, which belongs to the task of the first busy flow, and further ones for
+/// the other tasks. Only that of a local task may skip the receiver's rules.
+#[test]
+fn busy_flows_to_a_vip_are_bound_by_the_rules_of_whichever_task_they_reach() {
+    let scene = Scene::new(&[]);
+    let vip = scene.service("db", &["--allow-from=friend"])[0];
+    let tasks = [0, 1].map(|host| scene.member(host, &format!("db{host}"), &["--service=db"]));
+    let receivers = tasks.each_ref().map(|task| socket(task.namespace(), 9));
+    let reached = |client: &Member| {
+        let flows = [(); 12].map(|()| socket(client.namespace(), 0));
+        for flow in flows.iter().flat_map(|flow| [flow; 8]) {
+            flow.send_to(b"x", (vip, 9)).expect("sent");
+        }
+        (receivers.each_ref()).map(|it| iter::from_fn(|| it.recv(&mut [0]).ok()).count() > 0)
+    };
+    let friend = scene.member(0, "friend", &[]);
+    eventually("the friend reaches both tasks", || {
+        reached(&friend) == [true; 2]
+    });
+
+    // It is left to chance which task is the first.
+    for number in 0..8 {
+        let stranger = scene.member(0, &format!("stranger{number}"), &[]);
+        expect(stranger.namespace(), vip, Port::Tcp(80), Outcome::Refused);
+
+        assert_eq!(reached(&stranger), [false; 2]);
     }
 }
 

@@ -129,12 +129,11 @@ pub(super) fn of_connection(
         return None;
     }
     barrier();
-    let tracking = &connection.tracking;
-    if pair.get(index).tracking.has_task_of(tracking) {
+    if connection.may_use(&pair.get(index).tracking) {
         return Some(pair);
     }
-    of_scope(index, headers, Scope::Task, tracking.backend)
-        .filter(|entry| entry.get(index).tracking.has_task_of(tracking))
+    of_scope(index, headers, Scope::Task, connection.tracking.backend)
+        .filter(|entry| connection.may_use(&entry.get(index).tracking))
 }
 
 #[inline(always)]

@@ -31,6 +31,9 @@ pub(in crate::program) struct Connection {
     /// `key` with source and destination swapped.
     opposite_key: FlowKey,
     tcp_flags: u8,
+    /// Whether the packet may use a cache entry that skips the receiver's rules. The entries of the tasks behind one virtual IP
+    /// differ in that, so the entry of the pair does not tell.
+    may_skip_rules: bool,
     /// Names the connection's task once [`track`] has found one.
     pub(in crate::program) tracking: Tracking,
 }
@@ -45,12 +48,20 @@ impl Connection {
             key,
             opposite_key: key.opposite(),
             tcp_flags: headers.tcp_flags,
+            may_skip_rules: pair.needs & RECEIVER_RULES != 0,
             tracking: Tracking {
                 address: [0; 2],
                 backend: 0,
                 ..*pair
             },
         }
+    }
+
+    /// Whether a cache entry is for this connection, once [`track`] has seen the packet.
+    #[inline(always)]
+    pub(in crate::program) fn may_use(&self, entry: &Tracking) -> bool {
+        entry.has_task_of(&self.tracking)
+            && (entry.needs & RECEIVER_RULES == 0 || self.may_skip_rules)
     }
 }
 
@@ -111,9 +122,8 @@ fn track_ingress(connection: &Connection) -> bool {
     let Some(entry) = lookup(key) else {
         return false;
     };
-    let is_allowed = entry.flow().kind == FLOW_NO_NAT
-        && !is_syn(flags)
-        && conntrack::is_allowed(entry, key, ALLOWED_BY_SENDER);
+    let is_allowed =
+        entry.flow().kind == FLOW_NO_NAT && !is_syn(flags) && conntrack::is_allowed(entry, key);
     if is_allowed {
         conntrack::update(entry, Direction::Opposite, key.protocol(), flags);
     }
@@ -125,8 +135,7 @@ fn track_ingress(connection: &Connection) -> bool {
 fn track_egress(entry: FlowEntry, connection: &Connection) -> bool {
     let (key, flags) = (&connection.key, connection.tcp_flags);
     let is_allowed = !is_syn(flags)
-        && (connection.tracking.needs & SENDER_RULES == 0
-            || conntrack::is_allowed(entry, key, ALLOWED_BY_SENDER));
+        && (connection.tracking.needs & SENDER_RULES == 0 || conntrack::is_allowed(entry, key));
     if is_allowed {
         conntrack::update(entry, Direction::Own, key.protocol(), flags);
     }
@@ -151,10 +160,15 @@ fn track_nat(entry: FlowEntry, connection: &mut Connection) -> bool {
     if !is_usual || !flow.is_dnat_only() {
         return false;
     }
-    let parties = connection.tracking.needs & (SENDER_RULES | RECEIVER_RULES);
-    if parties != 0 && !conntrack::is_allowed(entry, key, parties) {
+    let allowed = if flow.allowed & (ALLOWED_BY_SENDER | ALLOWED_BY_RECEIVER) == 0 {
+        0
+    } else {
+        conntrack::allowed_by(entry, key)
+    };
+    if connection.tracking.needs & SENDER_RULES & !allowed != 0 {
         return false;
     }
+    connection.may_skip_rules = allowed & ALLOWED_BY_RECEIVER != 0;
     conntrack::update(entry, Direction::Own, key.protocol(), flags);
     connection.tracking.set_task(&entry.flow());
     true
