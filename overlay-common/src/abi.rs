@@ -114,6 +114,8 @@ pub mod map {
     pub const CLIENT: &str = "CLIENT";
     /// `u32` backend → `Backend`.
     pub const BACKEND: &str = "BACKEND";
+    /// `u32` backend → its `u32` [stamp](crate::holder), for the tasks of other nodes.
+    pub const BACKEND_STAMP: &str = "BACKEND_STAMP";
     /// `TaskKey` → `u32` backend, for this node's tasks of services with published ports.
     pub const LOCAL_TASK: &str = "LOCAL_TASK";
     /// Index → `Slots`: the rings of all services.
@@ -225,7 +227,7 @@ pub mod map {
     pub const DEADLINE: &str = "DEADLINE";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 62] = [
+    pub const ALL: [&str; 63] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -288,6 +290,7 @@ pub mod map {
         HOLDER,
         DEADLINE,
         LOCAL_TASK,
+        BACKEND_STAMP,
     ];
 }
 

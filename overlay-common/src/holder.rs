@@ -6,7 +6,7 @@
 //! | address | has the stamp of | if | the receiving node |
 //! |---|---|---|---|
 //! | source | the sender | the sender has one | restores the address, and keeps the frame from endpoints with a policy if it knows another holder |
-//! | destination | the holder that the sender's node knows | a policy or a virtual IP has chosen that holder | drops the frame if its endpoint is another |
+//! | destination | the task that a virtual IP has chosen, or the holder that a policy has allowed | there is one | drops the frame if its endpoint is another |
 //!
 //! Releases up to 0.7.0 deliver by the IP destination, and their own frames have no stamps.
 

@@ -321,6 +321,7 @@ impl Owner {
         if let Some(tables) = self.reconciler.tables() {
             for table in [
                 Table::Backend,
+                Table::BackendStamp,
                 Table::LocalTask,
                 Table::Ring,
                 Table::Client,

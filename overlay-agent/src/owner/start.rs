@@ -191,7 +191,10 @@ fn take_over(
             .with_balancer(Balancer::new(settings.limits.slots, first_backend()))
             .with_transit_pools(pools)
             .with_sockets(sockets)
-            .with_stamps(matches!(settings.cluster, Cluster::Swarm(_)))
+            .with_stamps(
+                matches!(settings.cluster, Cluster::Swarm(_)),
+                settings.services.container_sockets,
+            )
             .with_open_connections(Box::new(SocketLists(Flows::open(&pins)?)))
             .with_xdp(xdp(&settings, &features));
     reconciler.set_ports_closed(AWAITS_DOCKER.is_set(&settings.run_dir));

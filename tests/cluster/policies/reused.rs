@@ -1,6 +1,10 @@
 //! An address goes to another container while a node's agent is down.
 
-use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::{
+    net::{IpAddr, Ipv4Addr, UdpSocket},
+    thread,
+    time::Duration,
+};
 
 use overlay_tests::{Swarm, Wiring};
 
@@ -75,8 +79,21 @@ fn only_the_former_holder_has_its_rights(configuration: &str) {
         assert!(!arrives(from, to, at), "the heir and {to}");
     }
 
-    scene.swarm.host_mut(1).start_agent().expect("started");
-    expect(heir.namespace(), db.v4(), Port::Tcp(80), Outcome::Refused);
+    // The agent learns of the heir before it drops the task.
+    let receiver = heir.namespace().udp(("0.0.0.0", PORT), QUIET);
+    let sender = plain.namespace().udp(("0.0.0.0", 0), QUIET);
+    let (receiver, sender) = (receiver.expect("a socket"), sender.expect("a socket"));
+    thread::scope(|scope| {
+        let start = scope.spawn(|| {
+            scene.swarm.host_mut(1).start_agent().expect("started");
+            expect(heir.namespace(), db.v4(), Port::Tcp(80), Outcome::Refused);
+        });
+        while !start.is_finished() {
+            sender.send_to(b"x", (vips[0], PORT)).expect("sent");
+            thread::sleep(Duration::from_micros(100));
+        }
+    });
+    assert!(receiver.recv(&mut [0]).is_err(), "the heir at the start");
     scene.overlay(1, &["endpoint", "update", "--allow-from=heir", "db"]);
     expect(heir.namespace(), db.v4(), Port::Tcp(80), Outcome::Open);
 }

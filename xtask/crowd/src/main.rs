@@ -126,7 +126,7 @@ fn service_spec(number: u32, tasks: u32) -> Result<Balanced> {
     let task = |task: u32| {
         let lives_at = Task {
             node: Some(address(0xc000_0200, task % NODES)),
-            instance: 1,
+            stamp: 1,
             is_open: true,
         };
         (place(address(0x0b00_0000, number * 16 + task)), lives_at)

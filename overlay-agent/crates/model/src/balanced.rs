@@ -40,7 +40,7 @@ pub struct Task {
     /// The underlay address of its node; `None`: this node.
     pub node: Option<IpAddr>,
     /// Distinguishes the task from an earlier endpoint with its address.
-    pub instance: u64,
+    pub stamp: u32,
     /// Whether it takes new flows.
     pub is_open: bool,
 }

@@ -22,13 +22,13 @@ use crate::{
     program::{TcFrame, origin::Sender},
 };
 
-/// Gives a container's packet its stamps. `is_balanced`: whether a virtual IP has chosen its destination.
+/// Gives a container's packet its stamps. `backend` is the one that a virtual IP has chosen, or 0.
 #[inline(never)]
 pub(in crate::program) fn outgoing(
     frame: &TcFrame,
     outgoing: &mut Outgoing,
     sender: &Sender,
-    is_balanced: bool,
+    backend: u32,
 ) {
     barrier();
     if !has_stamps(sender.vni) {
@@ -36,9 +36,19 @@ pub(in crate::program) fn outgoing(
     }
     outgoing.sender = of_sender(frame, sender.vni);
     // Packets of balanced sockets look like any others.
-    let may_be_balanced = is_balanced || config::container_sockets() != 0;
-    if may_be_balanced || sender.has_policy && is_enforced(frame) {
+    let may_be_balanced = config::container_sockets() != 0;
+    if backend != 0 {
+        name_task(outgoing, backend);
+    } else if may_be_balanced || sender.has_policy && is_enforced(frame) {
         name_receiver(outgoing);
+    }
+}
+
+/// This node may already know the next holder of the address, and still have the backend.
+#[inline(never)]
+fn name_task(outgoing: &mut Outgoing, backend: u32) {
+    if let Some(stamp) = map::holder::of_backend(backend) {
+        outgoing.mac = stamped(*stamp, true);
     }
 }
 

@@ -170,7 +170,7 @@ fn full_path(
             return with_nat(frame, interface, sender, step, slots, hints, verdict);
         }
         Step::Remote(outgoing) => {
-            stamp::outgoing(frame, outgoing, sender, false);
+            stamp::outgoing(frame, outgoing, sender, 0);
             return encapsulate::to_peer::<true>(frame, outgoing, hints, verdict);
         }
         Step::RemoteNextHop(peer) => {

@@ -73,6 +73,8 @@ pub(super) struct Translation {
     pub(super) reverse_key: FlowKey,
     /// Key into `PEER`: the node to which the packet is sent, or 0 for this node.
     pub(super) peer: u32,
+    /// Key into `BACKEND`, or 0.
+    pub(super) backend: u32,
     /// Whether the packet must be encrypted on its way to that node.
     pub(super) protection: Protection,
     /// Whether the host's kernel forwards between the programs and the client.
@@ -100,7 +102,7 @@ impl Translation {
 
     #[inline(always)]
     fn set(&mut self, flow: &Flow, key: &FlowKey) {
-        self.peer = flow.peer();
+        (self.peer, self.backend) = (flow.peer(), flow.backend);
         self.protection = self.protection.or(flow.is_encrypted());
         self.is_through_host = flow.is_through_host();
         self.is_through_entry_node = flow.flags & FLOW_THROUGH_ENTRY_NODE != 0;

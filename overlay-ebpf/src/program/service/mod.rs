@@ -113,7 +113,7 @@ pub(super) fn to_task(
         return outlined_into(verdict, || to_local_task(frame, translation));
     }
     let outgoing = to_remote_task(parsed, translation, &mut slots.outgoing);
-    stamp::outgoing(frame, outgoing, sender, frontend.service != 0);
+    stamp::outgoing(frame, outgoing, sender, translation.backend);
     encapsulate::to_peer::<true>(frame, outgoing, hints, verdict)
 }
 

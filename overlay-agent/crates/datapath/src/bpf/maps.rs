@@ -113,6 +113,7 @@ define_maps! {
     Network => network: HashMap<MapData, u32, Network> = map::NETWORK,
     Route => route: HashMap<MapData, EndpointKey, Route> = map::ROUTE,
     Block => block: LpmTrie<MapData, BlockKey, Route> = map::BLOCK,
+    BackendStamp => backend_stamp: HashMap<MapData, u32, u32> = map::BACKEND_STAMP,
     Backend => backend: HashMap<MapData, u32, Backend> = map::BACKEND,
     LocalTask => local_task: HashMap<MapData, TaskKey, u32> = map::LOCAL_TASK,
     Ring => ring: Array<MapData, Slots> = map::RING,

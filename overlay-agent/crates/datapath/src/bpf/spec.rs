@@ -264,6 +264,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::Holder).sized(addresses),
         MapSpec::new::<u32, u64>(map::DEADLINE, MapType::Array).declared(DEADLINES),
         table_spec(Table::LocalTask).sized(backends),
+        table_spec(Table::BackendStamp).sized(backends),
     ]
 }
 

@@ -166,6 +166,7 @@ pub(super) fn rows() -> Vec<Row> {
         Row::Endpoint(place(1, "fd00::5"), endpoint(9)),
         Row::Backend(BackendId(3), backend(Some(PeerId(2)))),
         Row::Backend(BackendId(4), backend(None)),
+        Row::BackendStamp(BackendId(3), 0x12_3456),
         Row::LocalTask(
             overlay_model::TaskKey {
                 place: place(1, "10.1.0.5"),

@@ -3,10 +3,12 @@
 use super::{Change, Key, Row, Table, Tables};
 
 /// Tables whose entries are named by others.
-const REFERRED: [Table; 11] = [
+const REFERRED: [Table; 12] = [
     Table::Peer,
     Table::PeerAddress,
     Table::Network,
+    // Without its stamp, a backend would lead to any holder of its address.
+    Table::BackendStamp,
     Table::Backend,
     Table::Ring,
     Table::Ports,
@@ -112,6 +114,7 @@ mod tests {
             Table::Ports,
             Table::Ring,
             Table::Backend,
+            Table::BackendStamp,
             Table::Network,
             Table::PeerAddress,
             Table::Peer,

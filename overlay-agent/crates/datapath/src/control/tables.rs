@@ -32,6 +32,8 @@ define_tables! {
     Route(OverlayAddress, RouteEntry) in routes,
     /// Block routes: the longest prefix wins, and an exact route wins over all.
     Block((Vni, IpNet), RouteEntry) in blocks,
+    /// The stamps of other nodes' tasks.
+    BackendStamp(BackendId, u32) in backend_stamps,
     /// Tasks of services.
     Backend(BackendId, BackendEntry) in backends,
     /// The tasks of this node that the routing mesh may name.
@@ -101,7 +103,9 @@ impl fmt::Display for Key {
                 write!(f, "{} in vni {}", place.address, place.vni)
             }
             Self::Block((vni, block)) => write!(f, "{block} in vni {vni}"),
-            Self::Backend(BackendId(number)) => write!(f, "backend {number}"),
+            Self::Backend(BackendId(number)) | Self::BackendStamp(BackendId(number)) => {
+                write!(f, "backend {number}")
+            }
             Self::LocalTask(TaskKey { place, service }) => {
                 write!(
                     f,
@@ -252,6 +256,7 @@ impl Tables {
             backends.split_off(&first);
             backends.extend(local.range(first..).map(|(id, entry)| (*id, *entry)));
         }
+        self.backend_stamps = Arc::clone(&other.backend_stamps);
         self.local_tasks = Arc::clone(&other.local_tasks);
         self.slots = Arc::clone(&other.slots);
         self

@@ -75,7 +75,8 @@ impl Earlier {
                 Backend {
                     id: *id,
                     node,
-                    instance: None,
+                    stamp: tables.backend_stamps.get(id).copied(),
+                    is_confirmed: false,
                     is_open: open.contains(&id.0),
                 },
             );

@@ -34,8 +34,10 @@ pub(super) struct Backend {
     pub(super) id: BackendId,
     /// Its node's underlay address; `None`: this node.
     pub(super) node: Option<IpAddr>,
-    /// Which endpoint it is; `None`: only an earlier agent knew.
-    pub(super) instance: Option<u64>,
+    /// Which endpoint it is, if that is known.
+    pub(super) stamp: Option<u32>,
+    /// False if only an earlier agent knew it.
+    pub(super) is_confirmed: bool,
     pub(super) is_open: bool,
 }
 
@@ -189,7 +191,8 @@ impl Step<'_> {
             let backend = Backend {
                 id: known.unwrap_or_else(|| self.numbers.backend()),
                 node: task.node,
-                instance: Some(task.instance),
+                stamp: Some(task.stamp),
+                is_confirmed: true,
                 is_open: task.is_open,
             };
             backends.insert(*place, backend);
@@ -200,7 +203,7 @@ impl Step<'_> {
                 self.peers.contains_key(&node)
                     && self.awaited.is_none_or(|nodes| nodes.contains(&node))
             });
-            if backend.instance.is_none() && is_awaited {
+            if !backend.is_confirmed && is_awaited {
                 // As for any node whose agent is silent, new flows go elsewhere if they can.
                 let is_open = self.awaited.map_or(backend.is_open, |_| !has_open);
                 backends.entry(*place).or_insert(Backend {
@@ -285,9 +288,7 @@ impl Step<'_> {
 impl Installed {
     /// Whether it has backends of which only an earlier agent knew.
     pub(super) fn has_unconfirmed(&self) -> bool {
-        self.backends
-            .values()
-            .any(|backend| backend.instance.is_none())
+        self.backends.values().any(|backend| !backend.is_confirmed)
     }
 
     /// Releases its regions, and returns the keys of all its entries.
@@ -310,8 +311,14 @@ impl Installed {
         vips.chain(ports)
             .chain(clients)
             .chain(backends)
+            .chain(self.stamps().map(|(id, _)| Key::BackendStamp(id)))
             .chain(self.local_tasks().map(|(key, _)| Key::LocalTask(key)))
             .chain(slots)
+    }
+
+    fn stamps(&self) -> impl Iterator<Item = (BackendId, u32)> + '_ {
+        let remote = self.backends.values().filter(|it| it.node.is_some());
+        remote.filter_map(|backend| Some((backend.id, backend.stamp?)))
     }
 
     /// Also those that take no new connections: the entry node may not know that yet.
@@ -330,6 +337,7 @@ impl Installed {
         peers: &BTreeMap<IpAddr, PeerId>,
     ) -> TableUpdate {
         let mut rows = self.backend_rows(peers);
+        rows.extend(self.stamps().map(|(id, it)| Row::BackendStamp(id, it)));
         rows.extend(self.local_tasks().map(|(key, id)| Row::LocalTask(key, id)));
         for (ring_key, ring) in &self.rings {
             let is_same = before.rings.get(ring_key) == Some(ring);
@@ -454,10 +462,7 @@ impl Installed {
 impl Backend {
     /// Whether a task is the one that has this number.
     fn is_of(&self, task: &Task) -> bool {
-        self.node == task.node
-            && self
-                .instance
-                .is_none_or(|instance| instance == task.instance)
+        self.node == task.node && self.stamp.is_none_or(|stamp| stamp == task.stamp)
     }
 }
 

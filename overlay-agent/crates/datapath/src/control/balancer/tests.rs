@@ -37,10 +37,10 @@ fn peers() -> BTreeMap<IpAddr, PeerId> {
         .collect()
 }
 
-fn task(node: u8, instance: u64) -> Task {
+fn task(node: u8, stamp: u32) -> Task {
     Task {
         node: (node > 0).then(|| IpAddr::from([192, 0, 2, node])),
-        instance,
+        stamp,
         is_open: true,
     }
 }
@@ -171,9 +171,9 @@ fn a_closed_task_leaves_the_ring_and_stays_a_backend() {
 fn no_backend_takes_the_number_of_another() {
     let mut world = World::new();
     let mut seen = BTreeSet::new();
-    let instances = [task(1, 1), task(1, 2), task(2, 2), task(0, 2), task(1, 2)];
-    for instance in instances {
-        world.want(service(7), Some(balanced(&[("10.0.0.5", instance)])));
+    let stamps = [task(1, 1), task(1, 2), task(2, 2), task(0, 2), task(1, 2)];
+    for stamp in stamps {
+        world.want(service(7), Some(balanced(&[("10.0.0.5", stamp)])));
         let number = *world.tables.backends.keys().next().unwrap();
         assert!(seen.insert(number), "{number:?}");
         world.want(service(7), Some(balanced(&[])));
@@ -274,24 +274,30 @@ fn a_restart_moves_no_ring_and_renumbers_nobody() {
     let actual = with_peers(before.tables);
 
     let mut balancer = Balancer::default();
-    let instances_differ = wanted.tasks.iter().map(|(place, task)| {
-        (
-            *place,
-            Task {
-                instance: 77,
-                ..*task
-            },
-        )
-    });
-    let wanted = Balanced {
-        tasks: instances_differ.collect(),
-        ..wanted
-    };
     balancer.want(&[(service(7), Some(wanted))]);
     balancer.adopt(&actual);
     let after = with_peers(Tables::default().with_rows(balancer.plan_all(&peers()).rows));
 
     assert_eq!(changes(&actual, &after).collect::<Vec<_>>(), []);
+}
+
+#[test]
+fn after_a_restart_the_next_holder_of_an_address_is_another_backend() {
+    let mut before = World::new();
+    before.want(service(7), Some(balanced(&[("10.0.0.6", task(2, 1))])));
+    let actual = with_peers(before.tables);
+    let after_restart = |tasks: &[(&str, Task)]| {
+        let mut balancer = Balancer::default();
+        balancer.want(&[(service(7), Some(balanced(tasks)))]);
+        balancer.adopt(&actual);
+        let tables = Tables::default().with_rows(balancer.plan_all(&peers()).rows);
+        Vec::from_iter(BTreeMap::clone(&tables.backend_stamps))
+    };
+    let former = *actual.backends.keys().next().unwrap();
+
+    assert_eq!(after_restart(&[]), [(former, 1)]);
+    let next = after_restart(&[("10.0.0.6", task(2, 2))]);
+    assert!(matches!(next[..], [(id, 2)] if id != former), "{next:?}");
 }
 
 #[test]
@@ -318,13 +324,13 @@ fn tasks_of_other_nodes_are_kept_after_a_restart_until_they_are_announced() {
     world.balancer.commit();
 
     // One node announces its task, which is the known one.
-    world.want(service(7), Some(balanced(&[("10.0.0.5", task(1, 9))])));
+    world.want(service(7), Some(balanced(&[("10.0.0.5", task(1, 1))])));
     assert_eq!(world.tables.backends.len(), 2);
     assert_eq!(
         world.balancer.drop_unconfirmed(BTreeSet::new()),
         [service(7)]
     );
-    world.want(service(7), Some(balanced(&[("10.0.0.5", task(1, 9))])));
+    world.want(service(7), Some(balanced(&[("10.0.0.5", task(1, 1))])));
 
     assert_eq!(
         world.tables.backends.keys().collect::<Vec<_>>(),
@@ -389,7 +395,7 @@ proptest! {
     /// the same as after a fresh start with the same services.
     #[test]
     fn tables_are_sound_after_any_history(
-        steps in prop::collection::vec((1_u128..5, prop::option::of(prop::collection::btree_map(1_u8..30, (0_u8..5, 1_u64..3, any::<bool>()), 0..12))), 1..40),
+        steps in prop::collection::vec((1_u128..5, prop::option::of(prop::collection::btree_map(1_u8..30, (0_u8..5, 1_u32..3, any::<bool>()), 0..12))), 1..40),
     ) {
         let mut world = World::new();
         for (number, tasks) in steps {
@@ -397,9 +403,9 @@ proptest! {
                 vips: BTreeSet::from([OverlayAddress { vni: vni(1), address: IpAddr::from([10, 9, 0, number as u8]) }]),
                 tasks: tasks
                     .into_iter()
-                    .map(|(last, (node, instance, is_open))| {
+                    .map(|(last, (node, stamp, is_open))| {
                         let place = OverlayAddress { vni: vni(1), address: IpAddr::from([10, 0, number as u8, last]) };
-                        (place, Task { is_open, ..task(node, instance) })
+                        (place, Task { is_open, ..task(node, stamp) })
                     })
                     .collect(),
                 ..Balanced::default()

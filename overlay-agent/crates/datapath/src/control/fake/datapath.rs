@@ -55,6 +55,7 @@ impl State {
                 Row::LocalTask(_, backend) => Key::Backend(*backend),
                 Row::PortRange(prefix, entry) => Key::Port(prefix.range(entry)),
                 Row::Peer(..)
+                | Row::BackendStamp(..)
                 | Row::Network(..)
                 | Row::Interface(..)
                 | Row::OwnAddress(..)

@@ -5,10 +5,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    hash::{DefaultHasher, Hash, Hasher},
     sync::Arc,
 };
 
+use overlay_common::holder::stamp_of;
 use overlay_model::{
     Attachment, Balance, Balanced, Claim, ClusterService, ClusterView, NodeId, OverlayAddress,
     PublishMode, PublishedPort, ServiceChange, ServiceId, Task, TaskState, Vni, policy,
@@ -80,7 +80,7 @@ enum Standing {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct OwnTask {
     pub(super) service: ServiceId,
-    pub(super) instance: u64,
+    pub(super) stamp: u32,
     pub(super) state: TaskState,
 }
 
@@ -88,10 +88,10 @@ impl OwnTask {
     /// The task of an endpoint; nothing if it has no service.
     pub fn of(endpoint: &Attachment, state: TaskState) -> Option<Self> {
         let service = endpoint.service?;
-        let instance = instance(&endpoint.id);
+        let stamp = stamp_of(&endpoint.id);
         Some(Self {
             service,
-            instance,
+            stamp,
             state,
         })
     }
@@ -456,7 +456,7 @@ impl Cluster {
         };
         Some(Task {
             node: Some(*self.addresses.get(&node)?),
-            instance: instance(&claim.endpoint),
+            stamp: stamp_of(&claim.endpoint),
             is_open: takes_new(place.vni, task.state) && standing <= worst,
         })
     }
@@ -523,12 +523,12 @@ impl Cluster {
         winner: Option<&(NodeId, Claim)>,
     ) {
         let before = self.claimant(place);
-        let before = before.map(|(node, claim)| (node, claim.task, instance(&claim.endpoint)));
-        let after = winner.map(|(node, claim)| (*node, claim.task, instance(&claim.endpoint)));
+        let before = before.map(|(node, claim)| (node, claim.task, stamp_of(&claim.endpoint)));
+        let after = winner.map(|(node, claim)| (*node, claim.task, stamp_of(&claim.endpoint)));
         if before == after {
             return;
         }
-        let service = |known: Option<(NodeId, Option<overlay_model::TaskClaim>, u64)>| {
+        let service = |known: Option<(NodeId, Option<overlay_model::TaskClaim>, u32)>| {
             known.and_then(|(_, task, _)| Some(task?.service))
         };
         match (before, after) {
@@ -563,7 +563,7 @@ impl OwnTask {
     fn seen(&self, is_open: bool) -> Task {
         Task {
             node: None,
-            instance: self.instance,
+            stamp: self.stamp,
             is_open,
         }
     }
@@ -595,11 +595,4 @@ fn is_ingress(port: &PublishedPort) -> bool {
         PublishMode::Ingress => true,
         PublishMode::Host => false,
     }
-}
-
-/// Distinguishes endpoints that have one address, one after the other. Compared inside this process only.
-fn instance(endpoint: &str) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    endpoint.hash(&mut hasher);
-    hasher.finish()
 }

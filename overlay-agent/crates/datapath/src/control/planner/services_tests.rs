@@ -432,7 +432,7 @@ fn with_balance_local_tasks_of_other_nodes_are_open_only_while_none_here_is() {
         announce(&mut cluster, other_family, 2, 1, TaskState::Running);
         let own = OwnTask {
             service: id(1),
-            instance: 1,
+            stamp: 1,
             state,
         };
         cluster.set_own_task(place(1, 8), Some(own));

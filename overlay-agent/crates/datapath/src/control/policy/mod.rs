@@ -60,6 +60,8 @@ pub struct Policies {
     /// Whether this node's endpoints get stamps, and which.
     pub(super) has_stamps: bool,
     own_stamps: BTreeMap<OverlayAddress, u32>,
+    /// Whether containers' sockets are balanced. Their packets name no backend, only its address.
+    pub(super) has_balanced_sockets: bool,
     /// For the flow log, which outlives endpoints.
     remembered: BTreeMap<u64, Names>,
     last_at: BTreeMap<OverlayAddress, u64>,
@@ -343,10 +345,10 @@ impl Policies {
         self.plan_holder(place);
     }
 
-    /// Other nodes' stamps are only needed where a rule or a virtual IP means one endpoint.
+    /// Other nodes' stamps are only needed where a rule or a balanced socket means one endpoint.
     fn plan_holder(&mut self, place: OverlayAddress) {
-        let is_needed =
-            self.networks.contains_key(&place.vni) || self.identities.is_remote_task(place);
+        let is_needed = self.networks.contains_key(&place.vni)
+            || self.has_balanced_sockets && self.identities.is_remote_task(place);
         let stamp = (self.own_stamps.get(&place).copied())
             .or_else(|| self.identities.stamp(place).filter(|_| is_needed))
             .or_else(|| self.inherited_stamps.get(&place).copied());

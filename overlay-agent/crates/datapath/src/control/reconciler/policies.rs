@@ -60,7 +60,8 @@ impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
 
     /// Has the frames of this node's endpoints carry their stamps. Only other agents can read these.
     #[must_use]
-    pub fn with_stamps(mut self, has_stamps: bool) -> Self {
+    pub fn with_stamps(mut self, has_stamps: bool, has_balanced_sockets: bool) -> Self {
+        self.policies.has_balanced_sockets = has_balanced_sockets;
         self.policies.has_stamps = has_stamps;
         self
     }

@@ -252,7 +252,7 @@ pub(super) fn spoil(row: &mut Row) {
         Row::Rule(_, set) => *set += 1,
         Row::Identity(_, entry) => entry.stack += 1,
         Row::LocalTask(_, backend) => backend.0 += 1,
-        Row::Holder(_, stamp) => *stamp += 1,
+        Row::Holder(_, stamp) | Row::BackendStamp(_, stamp) => *stamp += 1,
         Row::BridgePort(_, entry) => entry.endpoint += 1,
         Row::ReplyPath(_, entry) => entry.ifindex += 1,
         Row::Policy(_, entry) => entry.is_audited ^= true,

@@ -195,7 +195,7 @@ fn a_full_table_holds_up_nobody_else() {
     };
     let task = Task {
         node: None,
-        instance: 1,
+        stamp: 1,
         is_open: true,
     };
     let service = Balanced {
