@@ -4,6 +4,7 @@
 """
 
 import fcntl
+import itertools
 import os
 import socket
 import struct
@@ -19,6 +20,8 @@ SIOCGIFADDR = 0x8915
 TICK = 0.04
 # The addresses of the subnets are spread over so many ticks.
 SLICES = 6
+# Only packets in quick succession use the flow cache.
+BURST = 4
 
 party, outside, *subnets = sys.argv[1:]
 name = f"{party}@{os.environ['NODE']}"
@@ -100,6 +103,7 @@ direct.bind(("", PORT))
 published.bind(("", TARGET_PORT))
 raw = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
 targets = [address for subnet in subnets for address in addresses(subnet)]
+busy = itertools.cycle(targets or [outside])
 # One socket keeps its connections for good, and the other opens new ones each second.
 steady = udp()
 while True:
@@ -109,6 +113,9 @@ while True:
         for tick in range(SLICES):
             for to in [outside, *targets[tick::SLICES]]:
                 send(sender, "route", to)
+            to = next(busy)
+            for flow in [steady] * BURST + [fresh] * BURST:
+                send(flow, "route", to)
             for interface, address, through in bound:
                 if tick % 2:
                     broadcast(interface, address)
