@@ -15,7 +15,9 @@ use overlay_api::ApiError;
 use overlay_datapath::control::policy::Subject;
 use overlay_docker::engine::Container;
 use overlay_kernel::netlink;
-use overlay_model::{Attachment, Protocol, PublishedPort, policy::RuleState};
+use overlay_model::{
+    Attachment, ClusterNetwork, ClusterView, Protocol, PublishedPort, policy::RuleState,
+};
 use tokio::task::spawn_blocking;
 
 use super::networks::Networks;
@@ -84,11 +86,8 @@ impl Wanted {
             .view()
             .ok_or_else(|| ApiError::unavailable("this node has not rejoined its cluster yet"))?;
         let desired = driver.agent.plane()?.shared.desired();
-        let rules = ours.iter().map(|it| {
-            // The view is ahead of the data plane, and a static cluster has none.
-            let network = view.networks.get(&it.vni);
-            Subject::new(it, network.or(desired.network_by_vni(it.vni))).enforced_rules()
-        });
+        // A static cluster has no view.
+        let rules = (ours.iter()).map(|it| rules_of(it, &view, desired.network_by_vni(it.vni)));
         let service = ours.iter().find_map(|it| view.services.get(&it.service?));
         let service = service.filter(|_| others.ingress.is_some());
         let docker = service.map(|it| it.docker()).unwrap_or_default();
@@ -127,6 +126,22 @@ impl Wanted {
         });
         applied.await.map(drop)
     }
+}
+
+/// The view counts where it has the endpoint's network or service. The data plane follows it later, and that is not reported here.
+fn rules_of(
+    endpoint: &Attachment,
+    view: &ClusterView,
+    network: Option<&ClusterNetwork>,
+) -> RuleState {
+    let mut subject = Subject::new(endpoint, view.networks.get(&endpoint.vni).or(network));
+    let service = endpoint
+        .service
+        .or(subject.own.service.as_ref().map(|it| it.id));
+    if let Some(service) = service.and_then(|id| view.services.get(&id)) {
+        subject.own.service = Some((&**service).into());
+    }
+    subject.enforced_rules()
 }
 
 /// The running containers that have networks of other drivers, by identifier.
@@ -221,4 +236,33 @@ fn endpoints_in(driver: &DockerDriver, namespace: &Path) -> Result<Vec<Arc<Attac
     let plane = driver.agent.plane()?;
     let directory = plane.shared.directory();
     Ok(directory.all_of_path(namespace).cloned().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use overlay_datapath::control::planner::testing;
+    use overlay_model::{ClusterService, policy::Direction};
+
+    use super::*;
+    use crate::testing::{attachment, blue};
+
+    #[test]
+    fn the_rules_of_a_service_count_before_its_task_has_them() {
+        let open = testing::service(1, blue(), "10.1.0.200");
+        let mut guarded = open.clone();
+        guarded
+            .labels
+            .insert(Direction::From.label().to_owned(), "none".to_owned());
+        let rules = |copied: &ClusterService, latest: Option<&ClusterService>| {
+            let (mut task, mut view) = (attachment(1), ClusterView::default());
+            task.policy.service = Some(copied.into());
+            view.services
+                .extend(latest.map(|it| (it.id, it.clone().into())));
+            rules_of(&task, &view, None)
+        };
+
+        assert_eq!(rules(&open, Some(&guarded)), RuleState::Present);
+        assert_eq!(rules(&guarded, Some(&open)), RuleState::Absent);
+        assert_eq!(rules(&guarded, None), RuleState::Present);
+    }
 }
