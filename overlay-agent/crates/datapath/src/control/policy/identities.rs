@@ -137,7 +137,7 @@ impl Identities {
         if let Some(names) = self.local.get(&place) {
             return names.clone();
         }
-        let Some(claimed) = self.remote.get(&place) else {
+        let Some(claimed) = self.holder(place) else {
             return self.service_at(place).map(Names::of_vip);
         };
         let service = match claimed.service {
@@ -150,7 +150,15 @@ impl Identities {
     /// The stamp of another node's endpoint or of a virtual address.
     pub(super) fn stamp(&self, place: OverlayAddress) -> Option<u32> {
         let of_vip = || self.vips.contains_key(&place).then_some(NO_ENDPOINT);
-        self.remote.get(&place).map(|it| it.stamp).or_else(of_vip)
+        self.holder(place).map(|it| it.stamp).or_else(of_vip)
+    }
+
+    /// A node that is down cannot withdraw its claims, and Docker may give such an address to a service. If the virtual address is
+    /// the outdated one, its stamp keeps the endpoint from using the service's names.
+    fn holder(&self, place: OverlayAddress) -> Option<&Claimed> {
+        self.remote
+            .get(&place)
+            .filter(|_| !self.vips.contains_key(&place))
     }
 
     pub(super) fn is_remote_task(&self, place: OverlayAddress) -> bool {
@@ -182,4 +190,34 @@ pub(super) fn places_in<T>(
         .range(OverlayAddress { vni, address }..)
         .map(|(place, _)| *place);
     from_there.take_while(move |place| place.vni == vni)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::planner::testing;
+
+    #[test]
+    fn a_virtual_address_never_has_the_names_of_a_claim() {
+        let vni = Vni::try_from(7).unwrap();
+        let service = testing::service(1, vni, "10.1.0.5");
+        let address = service.networks[&vni][0];
+        let place = OverlayAddress { vni, address };
+        let claimed = Claimed {
+            name: "friend".to_owned(),
+            service: None,
+            origin: Origin::Plain,
+            stamp: 5,
+        };
+        let mut identities = Identities::default();
+        identities.set_claim(place, Some(claimed));
+        let holder =
+            |it: &Identities| (it.names(place).unwrap().name().to_owned(), it.stamp(place));
+
+        identities.set_service(service.id, Some(&service));
+        assert_eq!(holder(&identities), ("s1".to_owned(), Some(NO_ENDPOINT)));
+
+        identities.set_service(service.id, None);
+        assert_eq!(holder(&identities), ("friend".to_owned(), Some(5)));
+    }
 }
