@@ -45,9 +45,20 @@ static RING: Array<Slots> = Array::pinned(1 << 15, 0);
 /// The service behind a virtual address.
 #[inline(always)]
 pub(crate) fn vip(key: &EndpointKey) -> Option<&'static Vip> {
+    any_vip(key).filter(|vip| !has_expired(vip))
+}
+
+/// Also one that [has expired](has_expired).
+#[inline(always)]
+pub(crate) fn any_vip(key: &EndpointKey) -> Option<&'static Vip> {
     // SAFETY: plain data; see [`super`]. One new connection may go to another service of the same network.
-    let vip = unsafe { VIP.get(key) }?;
-    (vip.service != RELEASED || !deadline::has_passed(Deadline::Refusals)).then_some(vip)
+    unsafe { VIP.get(key) }
+}
+
+/// Whether it refuses connections to an ended task, and no agent has confirmed that lately.
+#[inline(always)]
+pub(crate) fn has_expired(vip: &Vip) -> bool {
+    vip.service == RELEASED && deadline::has_passed(Deadline::Refusals)
 }
 
 /// The number of a backend on this node; 0 if the service has none at that address.

@@ -32,6 +32,8 @@ const LOOPBACK_V6: Address = Address::from_v6([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 
 pub trait Tables {
     /// The service behind a virtual address.
     fn vip(&self, key: &EndpointKey) -> Option<&Vip>;
+    /// Whether such an entry no longer counts.
+    fn has_expired(&self, vip: &Vip) -> bool;
     /// The service at a published port.
     fn port(&self, key: &PortKey) -> Option<&Port>;
     /// The service at a port of a published range.
@@ -177,6 +179,9 @@ fn container(tables: &impl Tables, namespace: &Namespace, request: &Request) -> 
         }
         let key = EndpointKey::new(namespace.vnis[at], request.address);
         if let Some(vip) = tables.vip(&key) {
+            if tables.has_expired(vip) {
+                return Decision::Leave;
+            }
             return to_backend(tables, vip, request);
         }
     }

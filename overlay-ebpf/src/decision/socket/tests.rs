@@ -29,6 +29,10 @@ struct World {
 }
 
 impl Tables for World {
+    fn has_expired(&self, _: &Vip) -> bool {
+        false
+    }
+
     fn vip(&self, key: &EndpointKey) -> Option<&Vip> {
         self.vips.get(key)
     }

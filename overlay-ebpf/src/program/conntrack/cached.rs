@@ -122,8 +122,9 @@ fn track_ingress(connection: &Connection) -> bool {
     let Some(entry) = lookup(key) else {
         return false;
     };
-    let is_allowed =
-        entry.flow().kind == FLOW_NO_NAT && !is_syn(flags) && conntrack::is_allowed(entry, key);
+    let is_allowed = entry.flow().kind == FLOW_NO_NAT
+        && !is_syn(flags)
+        && conntrack::is_allowed(entry, key, ALLOWED_BY_SENDER);
     if is_allowed {
         conntrack::update(entry, Direction::Opposite, key.protocol(), flags);
     }
@@ -135,7 +136,8 @@ fn track_ingress(connection: &Connection) -> bool {
 fn track_egress(entry: FlowEntry, connection: &Connection) -> bool {
     let (key, flags) = (&connection.key, connection.tcp_flags);
     let is_allowed = !is_syn(flags)
-        && (connection.tracking.needs & SENDER_RULES == 0 || conntrack::is_allowed(entry, key));
+        && (connection.tracking.needs & SENDER_RULES == 0
+            || conntrack::is_allowed(entry, key, ALLOWED_BY_SENDER));
     if is_allowed {
         conntrack::update(entry, Direction::Own, key.protocol(), flags);
     }
@@ -160,15 +162,13 @@ fn track_nat(entry: FlowEntry, connection: &mut Connection) -> bool {
     if !is_usual || !flow.is_dnat_only() {
         return false;
     }
-    let allowed = if flow.allowed & (ALLOWED_BY_SENDER | ALLOWED_BY_RECEIVER) == 0 {
-        0
-    } else {
-        conntrack::allowed_by(entry, key)
-    };
-    if connection.tracking.needs & SENDER_RULES & !allowed != 0 {
+    if connection.tracking.needs & SENDER_RULES != 0
+        && !conntrack::is_allowed(entry, key, ALLOWED_BY_SENDER)
+    {
         return false;
     }
-    connection.may_skip_rules = allowed & ALLOWED_BY_RECEIVER != 0;
+    connection.may_skip_rules = flow.allowed & ALLOWED_BY_RECEIVER != 0
+        && conntrack::is_allowed(entry, key, ALLOWED_BY_RECEIVER);
     conntrack::update(entry, Direction::Own, key.protocol(), flags);
     connection.tracking.set_task(&entry.flow());
     true

@@ -162,18 +162,11 @@ pub(super) fn update(entry: FlowEntry, direction: Direction, protocol: u8, tcp_f
     }
 }
 
-/// The parties whose current rules have allowed a connection, as `ALLOWED_` flags.
+/// Whether the current rules have allowed a connection for all `parties`, which are `ALLOWED_` flags.
 #[inline(never)]
-pub(super) fn allowed_by(entry: FlowEntry, key: &FlowKey) -> u32 {
+pub(super) fn is_allowed(entry: FlowEntry, key: &FlowKey, parties: u32) -> bool {
     let current = epoch_sum(map::policy::epochs(key), &entry.flow());
-    let parties = entry.flow().allowed ^ current;
-    if parties < EPOCH_STEP { parties } else { 0 }
-}
-
-/// Whether the current rules of the sender of `key` have allowed a connection.
-#[inline(always)]
-pub(super) fn is_allowed(entry: FlowEntry, key: &FlowKey) -> bool {
-    allowed_by(entry, key) & ALLOWED_BY_SENDER != 0
+    entry.flow().allowed & (!(EPOCH_STEP - 1) | parties) == current | parties
 }
 
 /// Stores in both directions that the rules of the sender of `key` have allowed a connection. `epochs` are those of the key.

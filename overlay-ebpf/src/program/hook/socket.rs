@@ -225,7 +225,12 @@ struct Maps;
 impl Tables for Maps {
     #[inline(always)]
     fn vip(&self, key: &EndpointKey) -> Option<&Vip> {
-        map::service::vip(key)
+        map::service::any_vip(key)
+    }
+
+    #[inline(always)]
+    fn has_expired(&self, vip: &Vip) -> bool {
+        map::service::has_expired(vip)
     }
 
     #[inline(always)]

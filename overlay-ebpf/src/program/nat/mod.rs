@@ -73,7 +73,7 @@ pub(super) struct Translation {
     pub(super) reverse_key: FlowKey,
     /// Key into `PEER`: the node to which the packet is sent, or 0 for this node.
     pub(super) peer: u32,
-    /// Key into `BACKEND`, or 0.
+    /// Key into `BACKEND` for a packet to a virtual IP, or 0.
     pub(super) backend: u32,
     /// Whether the packet must be encrypted on its way to that node.
     pub(super) protection: Protection,
@@ -102,7 +102,7 @@ impl Translation {
 
     #[inline(always)]
     fn set(&mut self, flow: &Flow, key: &FlowKey) {
-        (self.peer, self.backend) = (flow.peer(), flow.backend);
+        self.peer = flow.peer();
         self.protection = self.protection.or(flow.is_encrypted());
         self.is_through_host = flow.is_through_host();
         self.is_through_entry_node = flow.flags & FLOW_THROUGH_ENTRY_NODE != 0;

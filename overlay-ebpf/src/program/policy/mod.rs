@@ -11,8 +11,8 @@ use overlay_common::{
     marks::MARK_PUBLISHED,
     node::DNS_PORT,
     policy::{
-        BridgePort, Judgement, POLICY_AUDIT, SESSION_EXEMPT, SESSION_INBOUND, SESSION_KNOWN,
-        SESSION_UNLOGGED,
+        ALLOWED_BY_SENDER, BridgePort, Judgement, POLICY_AUDIT, SESSION_EXEMPT, SESSION_INBOUND,
+        SESSION_KNOWN, SESSION_UNLOGGED,
     },
     reason::Reason,
 };
@@ -265,7 +265,8 @@ fn is_established(check: &mut Check) -> bool {
     (check.session, check.was_allowed) = (stored, true);
     // Epochs belong to addresses. The rules of a router or of a group's member belong to neither address of the packet.
     stored & SESSION_EXEMPT != 0
-        || !check.key.is_per_interface() && conntrack::is_allowed(entry, &check.key)
+        || !check.key.is_per_interface()
+            && conntrack::is_allowed(entry, &check.key, ALLOWED_BY_SENDER)
 }
 
 /// Evaluates the rules for the direction in `check.session`.

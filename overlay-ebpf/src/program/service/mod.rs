@@ -200,7 +200,7 @@ fn load(entry: FlowEntry, key: &FlowKey, translation: &mut Translation) -> bool 
     let Some(backend) = map::service::backend(flow.backend) else {
         return false;
     };
-    translation.peer = backend.peer;
+    (translation.peer, translation.backend) = (backend.peer, flow.backend);
     backend.vni == key.vni()
 }
 
@@ -240,6 +240,7 @@ fn select(
     }
     conntrack::set_rules(flow, sender.session, sender.epochs);
     translation.load(flow, key);
+    translation.backend = flow.backend;
     // Both entries are on the client's node, wherever the task is.
     flow.set_peer(0);
     Ok(())
