@@ -40,7 +40,7 @@ use tokio::{net::UnixListener, sync::mpsc};
 use self::{
     addresses::Reservations,
     connection::Connection,
-    containers::{labelled::Labelled, moves, namespaces::Namespaces, networks::Inspected},
+    containers::{detours, labelled::Labelled, moves, namespaces::Namespaces, networks::Inspected},
     driver::{DockerDriver, Scope},
     networks::Announcements,
     swarm::Standing,
@@ -127,6 +127,7 @@ fn start(listener: UnixListener, agent: Arc<Agent>, records: Arc<Records>, tasks
         moves::configure(Arc::clone(&driver), arriving),
     );
     if matches!(driver.scope, Scope::Swarm(_)) {
+        tasks.spawn("Docker detours", detours::follow_rules(Arc::clone(&driver)));
         tasks.spawn(
             "Docker nodes",
             swarm::membership::run(Arc::clone(&driver), invited),

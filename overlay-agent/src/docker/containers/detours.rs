@@ -5,7 +5,7 @@
 //! Without rules, the interface on `ingress` is [confined](ingress) to the replies of Docker's routing mesh.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
     path::{Path, PathBuf},
     sync::Arc,
@@ -19,10 +19,11 @@ use overlay_model::{
     Attachment, ClusterNetwork, ClusterView, Protocol, PublishedPort, policy::RuleState,
 };
 use tokio::task::spawn_blocking;
+use tracing::warn;
 
 use super::networks::Networks;
 use crate::{
-    docker::driver::DockerDriver,
+    docker::{driver::DockerDriver, waiting::ClusterChanges},
     host_network::{
         foreign::{self, OtherNetworks},
         ingress,
@@ -53,8 +54,50 @@ pub(in crate::docker) async fn guard_early(
     Ok(has_several)
 }
 
+/// Does the same whenever the cluster gives a running container its first rules, or takes its last. [`Detours`] only knows the
+/// containers that Docker's API has shown, which may take long after a start of the agent.
+pub(in crate::docker) async fn follow_rules(driver: Arc<DockerDriver>) {
+    let mut cluster = ClusterChanges::new(&driver.agent);
+    let mut before = None;
+    loop {
+        let view = driver.view();
+        if let (Some(view), Ok(plane)) = (&view, driver.agent.plane()) {
+            let due: BTreeSet<PathBuf> = (plane.shared.directory().iter())
+                .filter(|it| it.is_dockers && have_rules_changed(it, before.as_deref(), view))
+                .map(|it| it.netns.clone())
+                .collect();
+            for namespace in due {
+                if let Err(error) = guard_early(&driver, &namespace).await {
+                    warn!(%error, namespace = %namespace.display(), "could not apply a container's rules to Docker's own networks; trying again when Docker has listed it");
+                }
+            }
+            before = Some(Arc::clone(view));
+        } else {
+            before = None;
+        }
+        cluster.next().await;
+    }
+}
+
+/// Without an earlier view, any rules are new.
+fn have_rules_changed(
+    endpoint: &Attachment,
+    before: Option<&ClusterView>,
+    view: &ClusterView,
+) -> bool {
+    let rules = |view| rules_of(endpoint, view, None);
+    let Some(before) = before else {
+        return rules(view) != RuleState::Absent;
+    };
+    // Nearly all changes are of other services, and the rules take longer to find.
+    let service = endpoint.service;
+    let is_alike = before.networks.get(&endpoint.vni) == view.networks.get(&endpoint.vni)
+        && service.is_none_or(|id| before.services.get(&id) == view.services.get(&id));
+    !is_alike && rules(before) != rules(view)
+}
+
 /// `None` if the container has exited, or has no namespace yet.
-async fn in_container<T: Send + 'static>(
+pub(super) async fn in_container<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, netlink::Error> + Send + 'static,
 ) -> Result<Option<T>, ApiError> {
     match spawn_blocking(work).await {

@@ -189,6 +189,11 @@ fn nothing_leaks_in_a_long_history_of_faults() {
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn nothing_leaks_in_a_written_history_of_faults() {
     let steps = vec![
+        Step::Begin(B, Fault::SlowDocker(8)),
+        Step::Upset(B, Upset::RestartAgent),
+        Step::Change(Rules::both(List::Nobody)),
+        Step::Mend(B, Fault::SlowDocker(8)),
+        Step::Change(Rules::OPEN),
         Step::Begin(B, Fault::Stopped),
         Step::Inherit(A, Party::Free),
         Step::Mend(B, Fault::Stopped),
