@@ -8,12 +8,14 @@ use overlay_docker::engine::{Container, ContainerEndpoint, Engine, ListedContain
 use overlay_model::{MacAddress, Occasion, policy::EndpointPolicy};
 use tracing::info;
 
+use super::detours::in_container;
 use crate::{
     agent::docker::records::EndpointRecord,
     docker::{
         driver::{DockerDriver, Scope, joining},
         networks::adoption::is_of_one_host,
     },
+    host_network::routes,
     owner::Amendment,
 };
 
@@ -48,6 +50,7 @@ pub(super) async fn ensure(
             return Ok(());
         }
         let record = record(driver, endpoint)?;
+        bar_subnets(driver, id).await?;
         driver.disconnect(id.clone()).await;
         let closed = EndpointPolicy::pending(true);
         let joining = joining(Occasion::Repair, &container.foreign_ports);
@@ -74,6 +77,19 @@ pub(super) async fn ensure(
         "gave the container its interface back"
     );
     Ok(())
+}
+
+/// Prepares for the time between an isolated endpoint and its successor.
+async fn bar_subnets(driver: &DockerDriver, id: &str) -> Result<(), ApiError> {
+    let plane = driver.agent.plane()?;
+    let Some(isolated) = plane.shared.directory().get(id).cloned() else {
+        return Ok(());
+    };
+    let desired = plane.shared.desired();
+    let network = desired.network_by_vni(isolated.vni);
+    let subnets = network.map_or_else(Vec::new, |it| it.network.subnets.clone());
+    let barred = in_container(move || routes::bar_subnets(&isolated, &subnets));
+    barred.await.map(drop)
 }
 
 async fn is_listed(engine: &Engine, container: &Container, id: &str) -> Result<bool, ApiError> {
