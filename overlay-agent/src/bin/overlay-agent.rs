@@ -14,6 +14,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use clap::{CommandFactory as _, Parser, Subcommand, error::ErrorKind};
+use mimalloc::MiMalloc;
 use nix::sys::{
     prctl,
     resource::{Resource, setrlimit},
@@ -30,6 +31,10 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 use tokio_util::sync::CancellationToken;
+
+/// musl's allocator returns memory to the kernel at once, and all threads share its lock. That took a fifth of the agent's CPU time.
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// Run the overlay agent on this node
 ///
