@@ -1,6 +1,7 @@
 //! `cargo xtask bench tasks`: one host of Docker Swarm with very many tasks, on our driver and on Docker's.
 
 use std::{
+    collections::BTreeMap,
     fmt::Write as _,
     net::IpAddr,
     path::Path,
@@ -38,11 +39,14 @@ pub(super) const DOCKERS: &str = "overlay";
 
 const REPLICAS: u32 = 12;
 
-/// Services that are created at the same time.
-const TOGETHER: u32 = 5;
-
 /// One service in so many publishes a port.
 const PUBLISHING: u32 = 4;
+
+/// Services that are created at the same time. All such batches have the same mix.
+const TOGETHER: u32 = PUBLISHING;
+
+/// The batch with this task shows what a start costs on a host that is nearly empty.
+const EARLY_TASK: u32 = 50;
 
 /// The program of the services that publish a port. All others sleep.
 const SERVER: &[&str] = &[
@@ -82,14 +86,18 @@ pub(crate) struct Options {
     #[arg(long, value_delimiter = ',', num_args = 0.., default_values_t = [14], value_parser = clap::value_parser!(u32).range(2..=80))]
     docker_services: Vec<u32>,
 
+    /// Do not measure writes to disk, which needs two more hosts
+    #[arg(long)]
+    no_wear: bool,
+
     #[command(flatten)]
     tooling: ToolOptions,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     let drivers = [
-        (OURS, &options.services),
         (DOCKERS, &options.docker_services),
+        (OURS, &options.services),
     ];
     ensure!(
         drivers
@@ -101,11 +109,16 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     super::with_agent(tooling, &PACKAGES, |binaries| {
         let packages = package::of_programs("bench", workspace::root(), binaries, tooling)?;
         println!("{}", machine::description(Placement::Anywhere));
-        measure_wear(&packages.deb, tooling)?.print(&[]);
+        if !options.no_wear {
+            measure_wear(&packages.deb, tooling)?.print(&[]);
+        }
+        let mut reports: BTreeMap<u32, Report> = BTreeMap::new();
         for (driver, sizes) in drivers.into_iter().filter(|(_, sizes)| !sizes.is_empty()) {
             let mut host = DenseHost::boot(driver, &packages.deb, tooling)?;
             for size in sizes {
-                host.measure(*size)?.print(&[]);
+                let report = reports.entry(*size).or_default();
+                host.measure(*size, report)?;
+                report.print(&[(OURS, DOCKERS)]);
             }
         }
         Ok(())
@@ -170,11 +183,21 @@ fn boot_swarm(
     Ok(hosts)
 }
 
+/// What each task of a batch has cost, in seconds.
+#[derive(Clone, Copy, Default)]
+struct Cost {
+    time: f64,
+    /// That of the agent and of the programs that it has run.
+    cpu: f64,
+}
+
 struct DenseHost {
     hosts: Booted,
     driver: &'static str,
     /// The first is `s0`, which is updated.
     services: u32,
+    /// The batch with [`EARLY_TASK`], until it is reported.
+    early: Option<Cost>,
 }
 
 impl DenseHost {
@@ -198,19 +221,20 @@ impl DenseHost {
             hosts,
             driver,
             services: 1,
+            early: None,
         })
     }
 
-    fn measure(&mut self, services: u32) -> Result<Report> {
-        let (mut report, case) = (Report::default(), format!("{} tasks", services * REPLICAS));
+    fn measure(&mut self, services: u32, report: &mut Report) -> Result<()> {
+        let case = format!("{} tasks", services * REPLICAS);
         let driver = self.driver;
         let mut add = |metric: &str, unit, value| report.add(driver, &case, metric, unit, value);
 
         let (begun, new) = (Instant::now(), (services - self.services) * REPLICAS);
-        let (last, attach) = self.grow(services)?;
+        let last = self.grow(services)?;
         add("start_new_tasks", "s", begun.elapsed().as_secs_f64());
         add("new_tasks", "", new.into());
-        add("start_each_of_the_last", "s", last);
+        add("start_each_of_the_last", "s", last.time);
         let failed = "docker service ps --format '{{.Error}}' $(docker service ls --quiet)";
         let failed = self.hosts.sh(0, failed)?;
         let failed = failed.lines().filter(|error| !error.is_empty());
@@ -223,8 +247,15 @@ impl DenseHost {
         interrupt::pause(IDLE / 3)?;
         let shares = Process::idle_shares(&processes, IDLE)?;
         if let Some(idle) = shares.get(1) {
-            let beyond_idle = attach - last * idle / 100.0;
-            add("agent_cpu_for_each_of_the_last", "ms", 1000.0 * beyond_idle);
+            let beyond_idle = |cost: Cost| 1000.0 * (cost.cpu - cost.time * idle / 100.0);
+            if let Some(early) = self.early.take() {
+                add(
+                    "agent_cpu_for_each_around_the_50th",
+                    "ms",
+                    beyond_idle(early),
+                );
+            }
+            add("agent_cpu_for_each_of_the_last", "ms", beyond_idle(last));
         }
         for ((unit, process), share) in units.iter().zip(&processes).zip(shares) {
             add(&format!("{unit}_idle_cpu"), "%", share);
@@ -244,7 +275,7 @@ impl DenseHost {
         // Docker's published ports need IPVS, which not every kernel has.
         if driver == DOCKERS {
             add("update", "s", self.seconds(update)?);
-            return Ok(report);
+            return Ok(());
         }
         let (address, switch): (IpAddr, _) = (self.hosts.address(0).parse()?, self.hosts.switch()?);
         let port = |number: u32| {
@@ -282,17 +313,16 @@ impl DenseHost {
         let [lookups, failed] = self.stop_lookups()?;
         add("lookups", "", lookups);
         add("failed_lookups", "", failed);
-        Ok(report)
+        Ok(())
     }
 
-    /// Adds services, each of which may talk to the next. Returns the seconds for each task of the last ones, and the agent's CPU
-    /// time among them.
-    fn grow(&mut self, services: u32) -> Result<(f64, f64)> {
+    /// Adds services, each of which may talk to the next. Returns the cost of the last batch.
+    fn grow(&mut self, services: u32) -> Result<Cost> {
         let mut progress = Progress::new((services - self.services).div_ceil(TOGETHER).into());
         let agent = (self.driver == OURS).then(|| self.main_process("overlay-agent"));
         let agent = agent.transpose()?;
         let cpu = || agent.as_ref().map_or(Ok(0.0), Process::total_seconds);
-        let mut each = (0.0, 0.0);
+        let mut each = Cost::default();
         while self.services < services {
             // The last ones are always equally many.
             let end = services - (services - self.services - 1) / TOGETHER * TOGETHER;
@@ -321,10 +351,13 @@ impl DenseHost {
             let started = self.hosts.await_success_within(STARTED, 0, &run);
             started.with_context(|| format!("the tasks of {end} services did not start"))?;
             let tasks = f64::from((end - self.services) * REPLICAS);
-            each = (
-                begun.elapsed().as_secs_f64() / tasks,
-                (cpu()? - before) / tasks,
-            );
+            each = Cost {
+                time: begun.elapsed().as_secs_f64() / tasks,
+                cpu: (cpu()? - before) / tasks,
+            };
+            if (self.services * REPLICAS..wanted).contains(&EARLY_TASK) {
+                self.early = Some(each);
+            }
             self.services = end;
         }
         Ok(each)
