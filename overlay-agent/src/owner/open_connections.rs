@@ -30,12 +30,17 @@ pub(super) struct SocketLists(pub(super) Flows);
 
 impl OpenConnections for SocketLists {
     fn register(&mut self, endpoint: &Attachment, network: &Network) {
-        // Otherwise it has not started yet, or has ended.
+        // Its interface is still on the host, where nothing uses it.
+        if endpoint.is_unmoved() {
+            return;
+        }
+        // Otherwise it has ended.
         let Ok(Some(namespace)) = Namespace::find(&endpoint.netns, endpoint.namespace) else {
             return;
         };
         let both = |name| read(name) + &read(&format!("{name}6"));
-        let Ok(lists) = namespace.run(move || [both("tcp"), both("udp")]) else {
+        let tcp = move || has_used_tcp(&read("snmp")).then(|| both("tcp"));
+        let Ok(lists) = namespace.run(move || [tcp().unwrap_or_default(), both("udp")]) else {
             return;
         };
         for (protocol, list) in [Protocol::Tcp, Protocol::Udp].into_iter().zip(lists) {
@@ -67,6 +72,14 @@ impl OpenConnections for SocketLists {
             }
         }
     }
+}
+
+/// False only if all TCP counters of a namespace are zero, so that it has never had a connection. That saves the list of its
+/// sockets, for which the kernel walks those of all namespaces.
+fn has_used_tcp(snmp: &str) -> bool {
+    // The first such line has the names, and the first four numbers are settings.
+    let numbers = snmp.lines().filter_map(|it| it.strip_prefix("Tcp:")).nth(1);
+    numbers.is_none_or(|line| line.split_whitespace().skip(4).any(|count| count != "0"))
 }
 
 fn connections(list: &str) -> Vec<Connection> {
@@ -107,5 +120,30 @@ fn opener(
         Opener::Client
     } else {
         Opener::Peer
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use overlay_kernel::netlink::Socket;
+
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_namespace_has_used_tcp_from_its_first_connection_on() {
+        let inside = || {
+            Socket::open().unwrap().set_up(1).unwrap();
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            assert!(!has_used_tcp(&read("snmp")));
+
+            let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+
+            assert!(has_used_tcp(&read("snmp")));
+        };
+        Namespace::create().unwrap().run(inside).unwrap();
+        assert!(has_used_tcp(""), "unreadable counters prove nothing");
     }
 }
