@@ -102,6 +102,9 @@ fn end(name: &str, mac: Option<MacAddress>, mtu: u32) -> LinkMessage {
     message.attributes = vec![
         LinkAttribute::IfName(name.to_owned()),
         LinkAttribute::Mtu(mtu),
+        // A veth uses one queue in each direction. Without a number, the kernel also allocates one for every other possible CPU.
+        LinkAttribute::NumTxQueues(1),
+        LinkAttribute::NumRxQueues(1),
     ];
     message
         .attributes
@@ -113,6 +116,19 @@ fn end(name: &str, mac: Option<MacAddress>, mtu: u32) -> LinkMessage {
 mod tests {
     use super::*;
     use crate::netlink::testing::namespace;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn each_end_has_one_queue_in_each_direction() {
+        for end in crate::netlink::testing::pair() {
+            let mut ip = std::process::Command::new("ip");
+            ip.args(["-details", "link", "show", &end.link.name]);
+            let shown = end.namespace.run(|| ip.output()).unwrap().unwrap();
+            let shown = String::from_utf8_lossy(&shown.stdout);
+
+            assert!(shown.contains("numtxqueues 1 numrxqueues 1 "), "{shown}");
+        }
+    }
 
     #[test]
     #[ignore = "needs root"]
