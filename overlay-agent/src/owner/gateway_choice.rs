@@ -1,6 +1,9 @@
 //! Chooses whether a container of Docker's gets Docker's gateway or ours.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering},
+};
 
 use ipnet::IpNet;
 use overlay_api::{ApiError, types::AttachRequest};
@@ -15,7 +18,7 @@ use super::{Allocation, Owner, gateway_record::GatewayRecord};
 use crate::{
     host_network::{
         docker_bridges::{MAX_PORTS, backlog},
-        docker_gateway, docker_ranges, reliance,
+        docker_gateway, reliance,
     },
     shared::Directory,
 };
@@ -196,16 +199,17 @@ impl Owner {
     /// Also counts the containers that are still waiting for their port: many may start at once.
     fn has_room_on_bridge(&self) -> bool {
         let directory = self.shared.directory();
-        let (mut waiting, mut served) = (BTreeSet::new(), BTreeSet::new());
-        for endpoint in directory.iter().filter(|it| it.has_docker_gateway()) {
-            if endpoint.bridge_port.is_some() {
-                served.insert(endpoint.netns.as_os_str());
-            } else if endpoint.search_order.foreign.is_empty() {
-                waiting.insert(endpoint.netns.as_os_str());
-            }
-        }
-        let ports = docker_ranges::ports(docker_gateway::NAME).count();
-        let used = ports.max(served.len()) + waiting.difference(&served).count();
+        let has_port = |endpoint: &Attachment| endpoint.bridge_port.is_some();
+        let waiting: BTreeSet<_> = (directory.iter())
+            .filter(|it| it.has_docker_gateway() && !has_port(it))
+            .filter(|it| it.search_order.foreign.is_empty())
+            .map(|it| &it.netns)
+            .filter(|path| !directory.all_of_path(path).any(|it| has_port(it)))
+            .collect();
+        // One endpoint of a container holds its port, perhaps before the notification has been read.
+        let served = directory.iter().filter(|it| has_port(it)).count();
+        let ports = self.shared.gateway_ports.load(Ordering::Relaxed);
+        let used = ports.max(served) + waiting.len();
         let pools = self.reconciler.transit_pools();
         used < port_limit(docker_gateway::subnet(), pools, backlog())
     }

@@ -12,7 +12,7 @@ mod task_states;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    sync::Arc,
+    sync::{Arc, atomic::AtomicUsize},
     time::{Duration, Instant},
 };
 
@@ -72,6 +72,8 @@ pub(crate) struct Shared {
     pub(crate) failed_repairs: watch::Sender<u32>,
     /// Says that tracked connections wait for their removal.
     pub(crate) stale_connections: Notify,
+    /// How many ports Docker's gateway has. Written by the task that reads netlink notifications.
+    pub(crate) gateway_ports: AtomicUsize,
     /// Networks for which the managers had no addresses to spare, and when.
     scarce_leases: Mutex<BTreeMap<Vni, Instant>>,
     desired: RwLock<Arc<Desired>>,
@@ -160,6 +162,7 @@ impl Shared {
             problems: Arc::default(),
             failed_repairs: watch::Sender::default(),
             stale_connections: Notify::new(),
+            gateway_ports: AtomicUsize::new(0),
             scarce_leases: Mutex::default(),
             desired: RwLock::new(desired),
             directory: RwLock::default(),

@@ -1,45 +1,101 @@
-//! Recognises the veth pairs of Docker's containers in the host's notifications.
+//! Recognises the notifications that containers cause when they start and end.
 //!
-//! They are never part of the underlay. Reading that again lists all interfaces, addresses and routes, so doing it for each of
-//! them would make a container's start slower with every container that runs.
+//! These change neither the underlay nor a decision in the flow cache. Reading the underlay again lists all interfaces, addresses
+//! and routes, so doing it for each of them would make a container's start slower with every container that runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use nix::net::if_::if_nametoindex;
 use overlay_kernel::netlink::{Change, LinkState};
 
-use crate::host_network::docker_ranges::BRIDGES;
+use crate::host_network::{
+    bridge_port_indices, docker_gateway,
+    docker_ranges::{self, BRIDGES},
+    is_our_name,
+};
 
-#[derive(Debug)]
-pub(super) struct ContainerLinks(pub(super) BTreeSet<u32>);
+#[derive(Debug, Default)]
+pub(super) struct ContainerLinks {
+    /// The ends of Docker's veth pairs.
+    veths: BTreeSet<u32>,
+    /// The agent's own devices, as far as they have been announced.
+    ours: BTreeSet<u32>,
+    /// What Docker's bridges have announced last. A bridge announces its features again for each port that comes or goes.
+    bridges: BTreeMap<u32, LinkState>,
+    /// All ports of Docker's gateway.
+    gateway_ports: BTreeSet<u32>,
+}
 
 impl ContainerLinks {
-    /// Notes a change, and returns whether it only concerns such an interface. `name` is `None` for one that is gone.
+    /// Lists the ports of Docker's gateway.
+    pub(super) fn read() -> Self {
+        let ports = docker_ranges::ports(docker_gateway::NAME);
+        Self {
+            veths: bridge_port_indices().collect(),
+            gateway_ports: ports.flat_map(|it| if_nametoindex(it.as_str())).collect(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn count_gateway_ports(&self) -> usize {
+        self.gateway_ports.len()
+    }
+
+    /// Notes a change, and returns whether it only concerns containers. `name` is `None` for an interface that is gone.
     pub(super) fn take(&mut self, change: Change, name: impl Fn(u32) -> Option<String>) -> bool {
         match change {
             Change::LinkChanged { ifindex, state } => {
-                let is_known = self.0.remove(&ifindex) || state.is_new;
-                is_known
-                    && is_unused_or_dockers(state, &name)
-                    && name(ifindex).is_none_or(|name| name.starts_with("veth"))
-                    && self.0.insert(ifindex)
+                let master = state.master.filter(|it| *it != ifindex).and_then(&name);
+                if master.as_deref() == Some(docker_gateway::NAME) {
+                    self.gateway_ports.insert(ifindex);
+                } else {
+                    self.gateway_ports.remove(&ifindex);
+                }
+                self.take_link(ifindex, state, name(ifindex).as_deref(), master.as_deref())
             }
-            Change::LinkGone { ifindex } => self.0.remove(&ifindex),
+            Change::LinkGone { ifindex } => {
+                self.bridges.remove(&ifindex);
+                self.gateway_ports.remove(&ifindex);
+                self.veths.remove(&ifindex) || self.ours.remove(&ifindex)
+            }
             Change::AddressChanged { ifindex } | Change::Cleared { ifindex } => {
-                self.0.contains(&ifindex)
+                self.veths.contains(&ifindex)
             }
-            Change::RouteChanged { ifindex } => ifindex.is_some_and(|it| self.0.contains(&it)),
+            Change::RouteChanged { ifindex } => ifindex.is_some_and(|it| self.veths.contains(&it)),
             Change::RuleChanged | Change::NeighbourChanged { .. } => false,
             Change::Overrun => {
-                self.0.clear();
+                *self = Self::read();
                 false
             }
         }
     }
+
+    fn take_link(
+        &mut self,
+        ifindex: u32,
+        state: LinkState,
+        name: Option<&str>,
+        master: Option<&str>,
+    ) -> bool {
+        let was_veth = self.veths.remove(&ifindex);
+        let was_ours = self.ours.remove(&ifindex);
+        let of_bridge = self.bridges.remove(&ifindex);
+        if name.map_or(was_ours, is_our_name) {
+            return self.ours.insert(ifindex);
+        }
+        if name.is_some_and(is_dockers_bridge) {
+            self.bridges.insert(ifindex, state);
+            return of_bridge == Some(state);
+        }
+        (was_veth || state.is_new)
+            && (!state.is_up || master.is_some_and(is_dockers_bridge))
+            && name.is_none_or(|name| name.starts_with("veth"))
+            && self.veths.insert(ifindex)
+    }
 }
 
-fn is_unused_or_dockers(state: LinkState, name: impl Fn(u32) -> Option<String>) -> bool {
-    let master = state.master.and_then(name);
-    !state.is_up || master.is_some_and(|it| BRIDGES.contains(&it.as_str()) || it.starts_with("br-"))
+fn is_dockers_bridge(name: &str) -> bool {
+    BRIDGES.contains(&name) || name.starts_with("br-")
 }
 
 #[cfg(test)]
@@ -50,22 +106,81 @@ mod tests {
     const NIC: u32 = 1;
     const BRIDGE: u32 = 2;
     const VRF: u32 = 3;
+    const OURS: u32 = 4;
 
     fn link(ifindex: u32, is_new: bool, is_up: bool, master: Option<u32>) -> Change {
         let state = LinkState {
             is_new,
             is_up,
             master,
+            ..LinkState::default()
         };
         Change::LinkChanged { ifindex, state }
     }
 
+    fn name(ifindex: u32) -> Option<String> {
+        let names = ["veth1", "eth1", "docker_gwbridge", "red", "ovl-headroom"];
+        names.get(ifindex as usize).map(|name| (*name).to_owned())
+    }
+
+    #[test]
+    fn only_dockers_bridges_may_repeat_themselves_unnoticed() {
+        let mut links = ContainerLinks::default();
+        let with_mtu = Change::LinkChanged {
+            ifindex: BRIDGE,
+            state: LinkState {
+                mtu: Some(1400),
+                ..LinkState::default()
+            },
+        };
+        for (change, expected) in [
+            (link(BRIDGE, false, true, None), false),
+            (link(BRIDGE, false, true, None), true),
+            (link(BRIDGE, false, false, None), false),
+            (with_mtu, false),
+            (with_mtu, true),
+            (Change::LinkGone { ifindex: BRIDGE }, false),
+            (with_mtu, false),
+            // Its offloads may have changed.
+            (link(NIC, false, true, None), false),
+            (link(NIC, false, true, None), false),
+        ] {
+            assert_eq!(links.take(change, name), expected, "{change:?}");
+        }
+    }
+
+    #[test]
+    fn a_device_of_the_agent_is_recognised_after_it_has_gone() {
+        let mut links = ContainerLinks::default();
+        let gone = |_| None;
+
+        assert!(links.take(link(OURS, true, false, None), name));
+        assert!(!links.take(Change::AddressChanged { ifindex: OURS }, name));
+        assert!(links.take(link(OURS, false, false, None), gone));
+        assert!(links.take(Change::LinkGone { ifindex: OURS }, gone));
+        assert!(!links.take(link(NIC, false, false, None), gone));
+    }
+
+    #[test]
+    fn all_ports_of_dockers_gateway_are_counted() {
+        let mut links = ContainerLinks::default();
+        for (change, expected) in [
+            (link(VETH, true, false, None), 0),
+            (link(VETH, false, false, Some(BRIDGE)), 1),
+            (link(VETH, false, true, Some(BRIDGE)), 1),
+            (link(BRIDGE, false, true, Some(BRIDGE)), 1),
+            (link(NIC, false, true, Some(BRIDGE)), 2),
+            (link(NIC, false, true, Some(VRF)), 1),
+            (Change::LinkGone { ifindex: VETH }, 0),
+        ] {
+            links.take(change, name);
+            assert_eq!(links.count_gateway_ports(), expected, "{change:?}");
+        }
+    }
+
     #[test]
     fn only_a_veth_that_is_down_or_on_dockers_bridge_all_its_life_is_a_containers() {
-        let name = |ifindex: u32| {
-            Some(["veth1", "eth1", "docker_gwbridge", "red"][ifindex as usize].to_owned())
-        };
-        let mut links = ContainerLinks(BTreeSet::new());
+        let mut links = ContainerLinks::default();
         let address = |ifindex| Change::AddressChanged { ifindex };
         for (change, expected) in [
             (link(VETH, true, false, None), true),

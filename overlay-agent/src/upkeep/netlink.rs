@@ -2,7 +2,11 @@
 //!
 //! Input: netlink notifications. Output: commands to the owner. Ends when the owner does.
 
-use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
+use std::{
+    mem,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use nix::net::if_::if_indextoname;
 use overlay_datapath::bpf;
@@ -19,7 +23,6 @@ use tracing::{debug, warn};
 
 use super::container_links::ContainerLinks;
 use crate::{
-    host_network::{bridge_port_indices, is_our_name},
     owner::{Command, Suspects},
     shared::Shared,
 };
@@ -38,8 +41,10 @@ pub(super) async fn watch(
     let mut refresh_at: Option<Instant> = None;
     let mut quiet_until = Instant::now();
     let (mut suspects, mut check_at) = (Suspects::default(), None);
-    let mut containers = ContainerLinks(bridge_port_indices().collect());
+    let mut containers = ContainerLinks::read();
     loop {
+        let ports = containers.count_gateway_ports();
+        shared.gateway_ports.store(ports, Ordering::Relaxed);
         let change = tokio::select! {
             () = until(check_at) => {
                 check_at = None;
@@ -64,7 +69,10 @@ pub(super) async fn watch(
                 continue;
             }
         };
-        clear_cache(&shared);
+        let is_of_containers = containers.take(change, name_of);
+        if !is_of_containers && may_concern_the_cache(change, &shared) {
+            clear_cache(&shared);
+        }
         if let Change::LinkChanged { .. } = change {
             device_changed.notify_one();
         }
@@ -76,7 +84,7 @@ pub(super) async fn watch(
             check_at.get_or_insert_with(|| Instant::now() + DEBOUNCE);
         }
         let reaction = read(change, &shared);
-        if !containers.take(change, name_of) && reaction.may_concern_the_underlay {
+        if !is_of_containers && reaction.may_concern_the_underlay {
             refresh_at.get_or_insert_with(|| Instant::now() + DEBOUNCE);
         }
         if let Some(command) = reaction.command
@@ -87,7 +95,12 @@ pub(super) async fn watch(
     }
 }
 
-/// The flow cache holds next hops, and what the host has done to packets for the outside.
+/// Besides what the tables say, the flow cache holds routes to clients and the MAC addresses of next hops. It only has these
+/// addresses for packets to other nodes.
+fn may_concern_the_cache(change: Change, shared: &Shared) -> bool {
+    !matches!(change, Change::NeighbourChanged { ifindex } if !leads_to_nodes(ifindex, shared))
+}
+
 fn clear_cache(shared: &Shared) {
     if let Err(error) = bpf::clear_cache(&shared.pins) {
         debug!(error = chain(&error), "could not clear the flow cache");
@@ -126,7 +139,7 @@ fn warn_unwatched(error: &(dyn std::error::Error + 'static)) {
 /// Returns whether the change adds a suspect.
 fn note_suspect(change: Change, suspects: &mut Suspects) -> bool {
     match change {
-        Change::LinkChanged { ifindex, .. } => suspects.changed.insert(ifindex),
+        Change::LinkChanged { ifindex, state } => !state.is_up && suspects.changed.insert(ifindex),
         Change::LinkGone { ifindex } | Change::Cleared { ifindex } => {
             suspects.cleared.insert(ifindex)
         }
@@ -154,11 +167,11 @@ fn read(change: Change, shared: &Shared) -> Reaction {
         }
         Change::LinkGone { ifindex } => Reaction {
             command: None,
-            may_concern_the_underlay: underlay_devices(shared).contains(&ifindex),
+            may_concern_the_underlay: leads_to_nodes(ifindex, shared),
         },
         Change::LinkChanged { ifindex, .. } => Reaction {
             command: None,
-            may_concern_the_underlay: !is_ours(ifindex),
+            may_concern_the_underlay: name_of(ifindex).is_some(),
         },
         Change::AddressChanged { .. }
         | Change::RouteChanged { .. }
@@ -178,22 +191,14 @@ fn read(change: Change, shared: &Shared) -> Reaction {
     }
 }
 
-/// Whether an agent created this interface, or it no longer exists. There may be thousands of them.
-fn is_ours(ifindex: u32) -> bool {
-    name_of(ifindex).is_none_or(|name| is_our_name(&name))
-}
-
 fn name_of(ifindex: u32) -> Option<String> {
     Some(if_indextoname(ifindex).ok()?.to_string_lossy().into_owned())
 }
 
-fn underlay_devices(shared: &Shared) -> BTreeSet<u32> {
-    shared
-        .summary()
-        .underlay_routes
-        .values()
-        .map(|route| route.ifindex)
-        .collect()
+fn leads_to_nodes(ifindex: u32, shared: &Shared) -> bool {
+    let summary = shared.summary();
+    let mut routes = summary.underlay_routes.values();
+    routes.any(|route| route.ifindex == ifindex)
 }
 
 async fn until(deadline: Option<Instant>) {

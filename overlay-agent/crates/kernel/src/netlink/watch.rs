@@ -14,12 +14,13 @@ use nix::{
     libc,
     sys::socket::{setsockopt, sockopt::RcvBufForce},
 };
+use overlay_model::MacAddress;
 use tokio::runtime::Handle;
 
 use super::{
     Error, Namespace,
     error::Failure,
-    message::{Message, Messages, attributes},
+    message::{Message, Messages, attributes, find, mac},
 };
 
 /// Holds the notifications of some thousand interfaces that are created or deleted at once.
@@ -74,6 +75,9 @@ pub struct LinkState {
     pub is_up: bool,
     /// The index of its bridge, bond or VRF.
     pub master: Option<u32>,
+    pub has_carrier: bool,
+    pub mtu: Option<u32>,
+    pub mac: Option<MacAddress>,
 }
 
 /// Reports changes of links, addresses, routes, routing rules and neighbours in one namespace.
@@ -173,6 +177,9 @@ fn decode(message: &Message<'_>) -> Result<Option<Change>, DecodeError> {
                     is_new: header.change_mask.bits() == u32::MAX,
                     is_up: header.flags.contains(LinkFlags::Up),
                     master: index(LINK_HEADER, libc::IFLA_MASTER)?,
+                    has_carrier: header.flags.contains(LinkFlags::LowerUp),
+                    mtu: index(LINK_HEADER, libc::IFLA_MTU)?,
+                    mac: find(message.payload, LINK_HEADER, libc::IFLA_ADDRESS)?.and_then(mac),
                 };
                 Change::LinkChanged { ifindex, state }
             }
@@ -202,7 +209,6 @@ fn decode(message: &Message<'_>) -> Result<Option<Change>, DecodeError> {
 mod tests {
     use std::time::Duration;
 
-    use overlay_model::MacAddress;
     use tokio::time::timeout;
 
     use super::*;
@@ -262,6 +268,9 @@ mod tests {
         left.socket.set_mtu(ifindex, 1300).unwrap();
         let state = LinkState {
             is_up: true,
+            has_carrier: true,
+            mtu: Some(1300),
+            mac: left.link.mac,
             ..LinkState::default()
         };
         wait_for(&mut watcher, Change::LinkChanged { ifindex, state }).await;
@@ -312,6 +321,9 @@ mod tests {
         let seen = changes(&mut watcher).await;
         let state = LinkState {
             is_up: true,
+            has_carrier: true,
+            mtu: Some(right.link.mtu),
+            mac: right.link.mac,
             ..LinkState::default()
         };
         assert!(
