@@ -15,7 +15,7 @@ use overlay_api::{
 };
 use overlay_config::Settings;
 use overlay_datapath::bpf::Features;
-use overlay_model::Attachment;
+use overlay_model::{Attachment, ClusterView};
 use parking_lot::Mutex;
 use tokio::{
     sync::{broadcast, watch},
@@ -45,8 +45,7 @@ pub(crate) struct Agent {
     pub(crate) planes: watch::Receiver<Option<Arc<Plane>>>,
     /// `None` in a static cluster.
     pub(crate) lifecycle: Option<Arc<Lifecycle>>,
-    /// `None` unless the agent is a Docker driver.
-    pub(crate) docker: Option<Arc<docker::Records>>,
+    pub(crate) docker: docker::Docker,
     pub(crate) problems: Arc<Problems>,
     pub(crate) attaching: task_networks::Attaching,
     /// Why no metrics are served although they are configured.
@@ -80,6 +79,20 @@ impl Agent {
     /// The swarm, if this node is a running manager.
     pub(crate) fn manager(&self) -> Result<Arc<Access>, ApiError> {
         self.lifecycle()?.manager_access()
+    }
+
+    /// Empty in a static cluster. `None` while this node does not run as a member of its cluster.
+    pub(crate) fn view(&self) -> Option<Arc<ClusterView>> {
+        match &self.lifecycle {
+            Some(lifecycle) => Some(lifecycle.access().ok()?.view.borrow().clone()),
+            None => Some(Arc::default()),
+        }
+    }
+
+    /// An endpoint of this node, by its identifier.
+    pub(crate) fn endpoint(&self, id: &str) -> Option<Arc<Attachment>> {
+        let plane = self.planes.borrow().clone()?;
+        plane.shared.directory().get(id).cloned()
     }
 
     /// Whether this node's files make it a member of a swarm, although it may not run as one yet.

@@ -18,6 +18,34 @@ use super::Agent;
 use crate::member::{Access, claims_in, host_routes};
 
 impl Agent {
+    /// The networks of the cluster, whether it has managers or is static.
+    pub(crate) fn networks(&self) -> Vec<ClusterNetwork> {
+        self.networks_where(|_| true)
+    }
+
+    pub(crate) fn networks_where(
+        &self,
+        is_wanted: impl Fn(&ClusterNetwork) -> bool,
+    ) -> Vec<ClusterNetwork> {
+        let is_wanted = |known: &&ClusterNetwork| is_wanted(known);
+        if let Ok(access) = self.access() {
+            let view = access.view.borrow();
+            return view.networks.values().filter(is_wanted).cloned().collect();
+        }
+        let Ok(plane) = self.plane() else {
+            return Vec::new();
+        };
+        let desired = plane.shared.desired();
+        desired.networks.iter().filter(is_wanted).cloned().collect()
+    }
+
+    pub(crate) fn network(&self, name: &str) -> Result<ClusterNetwork, ApiError> {
+        let found = self
+            .networks_where(|known| known.network.name == name)
+            .pop();
+        found.ok_or_else(|| refusals::no_network(name))
+    }
+
     /// Has the managers create a network.
     pub(crate) async fn create_network(
         &self,

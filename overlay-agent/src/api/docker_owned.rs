@@ -11,7 +11,6 @@ use overlay_model::{
     ClusterNetwork, ClusterService, ClusterView, Member, NodeId, PortSpec, Role,
     policy::{Direction, STACK},
 };
-use tokio::time::timeout;
 
 use crate::{agent::Agent, member::Access, status::managers::observed_nodes};
 
@@ -22,8 +21,7 @@ async fn ask<T, F>(agent: &Agent, question: impl FnOnce(Engine) -> F) -> Option<
 where
     F: Future<Output = Result<T, EngineError>>,
 {
-    let asking = async { question(Engine::connect(&agent.settings.docker.engine).await?).await };
-    timeout(TIMEOUT, asking).await.ok()?.ok()
+    agent.docker.client.ask(TIMEOUT, question).await
 }
 
 fn follows_docker(access: &Access) -> bool {

@@ -138,11 +138,10 @@ async fn list(agent: Arc<Agent>, call: ListEndpoints) -> Result<Vec<EndpointInfo
     let namespace = call.namespace()?;
     let listed = agent.blocking(move |shared| local::endpoints(shared, namespace));
     let mut endpoints = listed.await?;
-    if let Some(records) = &agent.docker {
-        let rules = records.dns_rules.lock();
-        for endpoint in &mut endpoints {
-            endpoint.dns_rules = rules.get(&endpoint.netns).cloned();
-        }
+    let rules = agent.docker.findings.dns_rules.lock();
+    for endpoint in &mut endpoints {
+        let container = agent.docker.inventory.in_namespace(&endpoint.netns);
+        endpoint.dns_rules = container.and_then(|it| rules.get(&it.id).cloned());
     }
     Ok(endpoints)
 }
@@ -178,9 +177,7 @@ async fn update(agent: Arc<Agent>, call: EndpointUpdate) -> Result<Vec<EndpointI
         let amend =
             move |owner: &mut Owner| owner.amend(&endpoint.id, Amendment::Policy(policy.into()));
         let endpoint = owner::call(&plane.commands, amend).await??;
-        if let Some(records) = &agent.docker {
-            docker::attached::keep_rules(records, &endpoint)?;
-        }
+        docker::attached::keep_rules(&agent.docker.records, &endpoint)?;
         updated.push(EndpointInfo::new(
             &endpoint,
             EndpointState::Up,
@@ -208,14 +205,13 @@ async fn detach(agent: Arc<Agent>, call: Detach) -> Result<Vec<EndpointInfo>, Ap
     let pools = local::pools(&agent.plane()?.shared);
     let network = call.network.map(|network| agent.network_name(network));
     let detached = agent.detach(call.name, network).await?;
-    if let Some(records) = &agent.docker {
-        for endpoint in &detached {
-            docker::attached::forget(records, &endpoint.id);
-            let noted = records
-                .endpoints
-                .update(&endpoint.id, |it| it.is_detached = true);
-            noted.map_err(|error| ApiError::internal(&error))?;
-        }
+    let records = &agent.docker.records;
+    for endpoint in &detached {
+        docker::attached::forget(records, &endpoint.id);
+        let noted = records
+            .endpoints
+            .update(&endpoint.id, |it| it.is_detached = true);
+        noted.map_err(|error| ApiError::internal(&error))?;
     }
     let info = |attachment| EndpointInfo::new(attachment, EndpointState::Gone, pools);
     Ok(detached.iter().map(|attachment| info(attachment)).collect())

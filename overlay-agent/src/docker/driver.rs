@@ -1,20 +1,10 @@
 //! Answers Docker's calls with the agent's own endpoints and addresses. docs/internals/docker-run.md has the order of the calls
 //! that this relies on.
 
-use std::{
-    net::IpAddr,
-    path::PathBuf,
-    pin::pin,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
-use futures_util::FutureExt as _;
-use ipnet::IpNet;
-use overlay_api::{ApiError, refusals, types::AttachRequest};
+use overlay_api::ApiError;
 use overlay_docker::{
-    NETWORK_OPTION,
-    engine::{Engine, EngineError},
     message::{
         Address, AllocateNetwork, CreateEndpoint, CreateNetwork, Created, DeleteNetwork,
         EndpointCall, Interface, InterfaceName, Join, Joined, Pool, ProgramExternalConnectivity,
@@ -22,56 +12,34 @@ use overlay_docker::{
     },
     plugin::{Driver, DriverError},
 };
-use overlay_model::{
-    ClusterNetwork, ClusterView, Joining, MacAddress, Occasion, OverlayAddress, PortRequest,
-    SHORT_ID, Vni, policy::EndpointPolicy,
-};
-use tokio::{
-    sync::mpsc,
-    task::{coop::unconstrained, spawn_blocking},
-    time::timeout,
-};
-use tracing::{debug, info, warn};
+use overlay_model::{ClusterNetwork, MacAddress, Occasion};
+use tokio::{sync::mpsc, task::spawn_blocking, time::timeout};
+use tracing::{debug, warn};
 
 use super::{
-    addresses::Reservations,
-    connection::Connection,
+    addresses::Addresses,
     containers::{
-        detours,
-        labelled::Labelled,
+        detours, has_labelled_ports,
         moves::{self, Move},
-        namespaces::Namespaces,
-        networks::Inspected,
         policies,
         starting::{self, Starting},
     },
+    endpoints::{Endpoints, joining},
     host, host_binding,
-    networks::{
-        Announcements,
-        adoption::{self, difference, is_of_one_host},
-    },
-    refused::CANNOT_START,
-    swarm::{self, Standing, membership::Invited},
+    networks::{Links, adoption::is_of_one_host},
+    swarm::{self, membership::Invited},
+    translation::driver_error,
     waiting::Patience,
 };
 use crate::{
-    agent::{
-        Agent,
-        docker::records::{EndpointRecord, NetworkRecord, Records},
-    },
+    agent::{Agent, docker::records::EndpointRecord},
     host_network::temporary_interface,
     member::Plane,
     owner::{Amendment, close_unguarded},
 };
 
-/// How long a call that removes something waits for the data plane. The next comparison removes what is left.
-const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// How long the agent may take for the policy of a starting container. After 30 s, Docker starts the container without it.
 const GUARD_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// How long a call that fails anyway waits for Docker's description of its network.
-const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whose networks the driver serves.
 #[derive(Debug)]
@@ -87,187 +55,30 @@ pub(super) enum Scope {
 #[derive(Debug)]
 pub(super) struct DockerDriver {
     pub(super) agent: Arc<Agent>,
-    pub(super) records: Arc<Records>,
     pub(super) scope: Scope,
     /// Endpoints into whose container Docker moves the interface.
     pub(super) moves: mpsc::UnboundedSender<Move>,
-    pub(super) connection: Connection,
-    pub(super) standing: Standing,
     pub(super) patience: Patience,
-    pub(super) reservations: Reservations,
-    pub(super) announcements: Announcements,
-    pub(super) inspected: Inspected,
-    pub(super) labelled: Labelled,
-    pub(super) namespaces: Namespaces,
+    pub(super) addresses: Addresses,
+    pub(super) links: Arc<Links>,
+    pub(super) endpoints: Arc<Endpoints>,
 }
 
 impl DockerDriver {
-    pub(super) fn networks_changed(&self) {
-        self.announcements.notify();
-        // The first one forms the swarm.
-        self.records.compare_swarm.notify_one();
+    async fn plane(&self) -> Result<Arc<Plane>, ApiError> {
+        self.patience.plane(&self.agent).await
     }
 
-    /// Docker's API, also before the agent has noticed that it is back.
-    pub(super) async fn engine(&self) -> Result<Engine, EngineError> {
-        match self.connection.engine() {
-            Some(engine) => Ok(engine),
-            None => Engine::connect(&self.agent.settings.docker.engine).await,
-        }
-    }
-
-    /// The data plane. Waits for it while the agent rejoins its swarm.
-    pub(super) async fn plane(&self) -> Result<Arc<Plane>, ApiError> {
-        let mut planes = self.agent.planes.clone();
-        if self.agent.is_resuming() {
-            let resumed = planes.wait_for(Option::is_some).map(drop);
-            if !self.wait_for_start(resumed).await {
-                debug!("Docker sent a request before this node rejoined its cluster");
+    async fn add_network(&self, call: &CreateNetwork) -> Result<(), ApiError> {
+        match &self.scope {
+            Scope::Host => self.plane().await.and_then(|_| host::admit(call))?,
+            Scope::Swarm(invitations) => {
+                swarm::admit(&self.agent, &self.patience, call, invitations).await?;
             }
         }
-        self.present_plane()
-    }
-
-    /// The same without waiting.
-    pub(super) fn present_plane(&self) -> Result<Arc<Plane>, ApiError> {
-        self.agent.plane().map_err(|mut refusal| {
-            if self.agent.is_resuming() {
-                refusal.error = format!("{CANNOT_START}: {}", refusal.error);
-            }
-            refusal
-        })
-    }
-
-    /// False if the deadline passes first. That is for the managers: a busy host may take longer to load the programs.
-    pub(super) async fn wait_for_start(&self, started: impl Future<Output = ()>) -> bool {
-        if self.agent.lifecycle().is_ok_and(|it| it.is_stuck()) {
-            return false;
-        }
-        let mut started = pin!(started);
-        let is_manager = || self.standing.is_manager();
-        if self.patience.for_plane(&mut started, is_manager).await {
-            return true;
-        }
-        if let Some(lifecycle) = &self.agent.lifecycle {
-            lifecycle.wait_for_programs().await;
-        }
-        unconstrained(started).now_or_never().is_some()
-    }
-
-    pub(super) async fn plane_for_removal(&self) -> Result<Arc<Plane>, ApiError> {
-        let waited = timeout(REMOVAL_TIMEOUT, self.plane()).await;
-        waited.unwrap_or_else(|_elapsed| self.agent.plane())
-    }
-
-    /// Empty in a static cluster. `None` while this node does not run as a member of its cluster.
-    pub(super) fn view(&self) -> Option<Arc<ClusterView>> {
-        match &self.agent.lifecycle {
-            Some(lifecycle) => Some(lifecycle.access().ok()?.view.borrow().clone()),
-            None => Some(Arc::default()),
-        }
-    }
-
-    pub(super) fn networks(&self) -> Vec<ClusterNetwork> {
-        if let Ok(access) = self.agent.access() {
-            return access.view.borrow().networks.values().cloned().collect();
-        }
-        let plane = self.agent.plane();
-        plane.map_or_else(
-            |_none| Vec::new(),
-            |plane| plane.shared.desired().networks.clone(),
-        )
-    }
-
-    pub(super) fn network(&self, name: &str) -> Result<ClusterNetwork, ApiError> {
-        let mut networks = self.networks().into_iter();
-        let found = networks.find(|known| known.network.name == name);
-        found.ok_or_else(|| refusals::no_network(name))
-    }
-
-    /// The network of the cluster that one of Docker's stands for.
-    pub(super) async fn counterpart(&self, id: &str) -> Result<String, ApiError> {
-        let mut conflicts = self.records.conflicts.subscribe();
-        let known = async {
-            loop {
-                // First, so that no change after this look is missed.
-                if let Some(reason) = conflicts.borrow_and_update().get(id) {
-                    return Err(ApiError::conflict(reason.clone()));
-                }
-                let record = self.records.networks.get(id).ok_or_else(|| {
-                    ApiError::not_found("this Docker network was not found in the agent's records").with_help(
-                        "remove it with `docker network rm`; it is recreated if it exists in the cluster",
-                    )
-                })?;
-                if let Some(name) = record.network {
-                    return Ok(name);
-                }
-                if conflicts.changed().await.is_err() {
-                    return Err(ApiError::unavailable("the agent is stopping"));
-                }
-            }
-        };
-        if let Some(known) = self.patience.for_network(id, known).await {
-            return known;
-        }
-        Err(self.mistake_in(id).await.unwrap_or_else(|| {
-            ApiError::unavailable("this network has not been set up in the cluster yet")
-                .with_help("try again, or run `overlay doctor` here and on a manager")
-        }))
-    }
-
-    /// Only the manager that copies a network hears that it is refused, but the tasks of every node should name the cause.
-    async fn mistake_in(&self, id: &str) -> Option<ApiError> {
-        let (record, engine) = (self.records.networks.get(id)?, self.connection.engine()?);
-        let found = timeout(INSPECT_TIMEOUT, engine.network(id)).await;
-        adoption::mistake(adoption::request(&record, &found.ok()?.ok()??))
-    }
-
-    pub(super) fn save_network(&self, call: &CreateNetwork) -> Result<(), ApiError> {
-        let subnets: Vec<IpNet> = call.ranges().filter_map(|range| range.pool).collect();
-        let save = |ranges| self.save_record(call, subnets.clone(), ranges);
-        self.reservations.hand_over(&subnets, save)
-    }
-
-    fn save_record(
-        &self,
-        call: &CreateNetwork,
-        subnets: Vec<IpNet>,
-        ranges: Vec<IpNet>,
-    ) -> Result<(), ApiError> {
-        let mut options = call.options();
-        let network = options.remove(NETWORK_OPTION);
-        let gateways = call.ranges().filter_map(|range| range.gateway);
-        let reserved = call.ranges().flat_map(|range| &range.aux_addresses);
-        let mut record = NetworkRecord {
-            subnets,
-            ranges,
-            gateways: gateways.map(|gateway| gateway.addr()).collect(),
-            reserved: reserved
-                .map(|(name, address)| (name.clone(), address.addr()))
-                .collect(),
-            is_internal: call.is_internal(),
-            options,
-            network,
-            ..NetworkRecord::default()
-        };
-        if let Some(name) = &record.network
-            && let Some(difference) = difference(&record, &self.network(name)?)
-        {
-            return Err(ApiError::conflict(format!(
-                "the cluster already has a different network named {name}: {difference}"
-            )));
-        }
-        // Docker's swarm creates a network on a node again whenever a task needs it there. That task need not wait.
-        let mut networks = self.networks().into_iter();
-        if let Some(known) = networks.find(|known| known.docker_network() == Some(&call.id))
-            // This node's dockerd may have added `encrypted` from its defaults.
-            && difference(&record, &known).is_none()
-        {
-            record.network.get_or_insert(known.network.name);
-        }
-        self.announcements.expect_network();
-        let kept = self.records.networks.put(&call.id, record);
-        kept.map_err(|error| ApiError::internal(&error))
+        self.addresses.hand_over(call)?;
+        self.links.announced.notify_one();
+        Ok(())
     }
 
     async fn prepare(&self, call: CreateEndpoint) -> Result<Created, ApiError> {
@@ -277,13 +88,13 @@ impl DockerDriver {
             ipv6,
             mac_address,
         } = call.interface;
-        if self.standing.awaited_for().is_some() {
-            swarm::joining::wait(self, &call.network, swarm::joining::WHILE_STARTING)
-                .await
-                .or_refuse(self)?;
+        if self.agent.docker.progress.awaited_for().is_some() {
+            let (agent, limit) = (&self.agent, swarm::joining::WHILE_STARTING);
+            let waiting = swarm::joining::wait(agent, &self.patience, &call.network, limit);
+            waiting.await.or_refuse(agent)?;
         }
-        let network = self.counterpart(&call.network).await?;
-        let known = self.network(&network).ok();
+        let network = self.links.counterpart(&call.network).await?;
+        let known = self.agent.network(&network).ok();
         let ipv6 =
             ipv6.filter(|ipv6| !known.is_some_and(|known| is_of_one_host(ipv6.addr(), &known)));
         let addresses: Vec<IpAddr> = [address, ipv6]
@@ -294,16 +105,17 @@ impl DockerDriver {
         let derived = addresses.first().copied().map(MacAddress::derived);
         let record = EndpointRecord {
             network,
-            fixed: self.reservations.fixed(&addresses),
+            fixed: self.addresses.fixed(&addresses),
             addresses,
             mac: mac_address,
             interface_name,
             is_detached: false,
         };
         if !record.fixed.is_empty() {
-            self.remember_fixed(&call.network, &record.fixed)?;
+            self.addresses
+                .remember_fixed(&call.network, &record.fixed)?;
         }
-        let kept = self.records.endpoints.put(&call.id, record);
+        let kept = self.agent.docker.records.endpoints.put(&call.id, record);
         kept.map_err(|error| ApiError::internal(&error))?;
         Ok(Created {
             interface: Interface {
@@ -315,13 +127,17 @@ impl DockerDriver {
 
     async fn connect(&self, call: Join) -> Result<Joined, ApiError> {
         let plane = self.plane().await?;
-        let record = self.records.endpoints.get(&call.id);
+        let record = self.agent.docker.records.endpoints.get(&call.id);
         let record = record.ok_or_else(|| ApiError::not_found("endpoint not found"))?;
         let network = match self.scope {
-            Scope::Host => self.network(&record.network)?,
+            Scope::Host => self.agent.network(&record.network)?,
             Scope::Swarm(_) => {
-                let network = swarm::wait_for_network(self, &call.network, &record.network).await?;
-                self.remove_abandoned(network.network.vni, &record.addresses)
+                let network = self
+                    .links
+                    .wait_for_network(&call.network, &record.network)
+                    .await?;
+                self.endpoints
+                    .remove_abandoned(network.network.vni, &record.addresses)
                     .await?;
                 network
             }
@@ -329,25 +145,35 @@ impl DockerDriver {
         let namespace = PathBuf::from(&call.sandbox_key);
         let container = starting::identify(&namespace).await;
         let starting = match &container {
-            Some(id) => Starting::find(self, id, network.network.vni).await,
+            Some(id) => Starting::find(&self.agent, id, network.network.vni).await,
             None => None,
         };
         let policy = match starting.as_ref().and_then(Starting::pending) {
             Some(policy) => policy,
-            None => policies::pending(self, &namespace, container.as_deref()).await,
+            None => policies::pending(&self.agent, &namespace, container.as_ref()).await,
         };
-        let occasion = if self.namespaces.is_running(&namespace) {
+        let occasion = if self
+            .agent
+            .docker
+            .inventory
+            .in_namespace(&namespace)
+            .is_some()
+        {
             Occasion::Connect
         } else {
             Occasion::Start
         };
         let joining = joining(occasion, &call.ports());
-        self.attach(&call.id, &record, namespace, policy, joining)
+        self.endpoints
+            .attach(&call.id, &record, namespace, policy, joining)
             .await?;
-        let endpoint = plane.shared.directory().get(&call.id).cloned();
+        for address in &record.addresses {
+            self.addresses.forget_permit(&record.network, *address);
+        }
+        let endpoint = self.agent.endpoint(&call.id);
         let has_docker_gateway = endpoint.is_some_and(|it| it.has_docker_gateway());
         if let Some(starting) = starting {
-            if let Err(error) = starting.apply(self, &call.network, &call.id).await {
+            if let Err(error) = starting.apply(&self.agent, &call.network, &call.id).await {
                 debug!(%error, "the container gets its names and rules when it runs");
             }
         } else if occasion == Occasion::Start {
@@ -369,84 +195,17 @@ impl DockerDriver {
         Ok(joined)
     }
 
-    /// Docker gives no address to two endpoints of a host. So it has given up the endpoints that still have these addresses, without telling the
-    /// driver: a call has timed out, or the network was removed during a task's first start.
-    async fn remove_abandoned(&self, vni: Vni, addresses: &[IpAddr]) -> Result<(), ApiError> {
-        let plane = self.agent.plane()?;
-        for &address in addresses {
-            let holder = plane
-                .shared
-                .directory()
-                .at(OverlayAddress { vni, address })
-                .cloned();
-            if let Some(holder) = holder.filter(|it| it.is_dockers) {
-                info!(
-                    endpoint = holder.name,
-                    "removing an endpoint whose address Docker has given away"
-                );
-                drop(self.records.endpoints.take(&holder.id));
-                self.disconnect(holder.id.clone()).await;
-            }
-        }
-        Ok(())
-    }
-
-    /// Attaches one of Docker's endpoints. Its interface is then still on the host.
-    pub(super) async fn attach(
-        &self,
-        id: &str,
-        record: &EndpointRecord,
-        namespace: PathBuf,
-        policy: EndpointPolicy,
-        joining: Joining,
-    ) -> Result<(), ApiError> {
-        let request = AttachRequest {
-            netns: namespace,
-            network: record.network.clone(),
-            name: id.get(..SHORT_ID).unwrap_or(id).to_owned(),
-            addresses: record.addresses.clone(),
-            mac: record.mac,
-            id: Some(id.to_owned()),
-            inherited: policy,
-            joining: Some(joining),
-            ..AttachRequest::default()
-        };
-        self.namespaces.note_attached(id.to_owned(), Instant::now());
-        match self.scope {
-            Scope::Host => drop(self.agent.attach(request, None).await?),
-            Scope::Swarm(_) => swarm::attach(&self.agent, request).await?,
-        }
-        for address in &record.addresses {
-            self.reservations.forget_permit(&record.network, *address);
-        }
-        Ok(())
-    }
-
-    /// Disconnects an endpoint; returns whether it was connected.
-    pub(super) async fn disconnect(&self, id: String) -> bool {
-        let Ok(plane) = self.plane_for_removal().await else {
-            return false;
-        };
-        if plane.shared.directory().get(&id).is_none() {
-            return false;
-        }
-        if let Err(error) = self.agent.detach(id, None).await {
-            warn!(%error, "could not fully remove a Docker endpoint; will retry at the next audit");
-        }
-        true
-    }
-
-    /// Changes an endpoint that is connected.
-    pub(super) async fn amend(&self, id: String, amendment: Amendment) -> Result<(), ApiError> {
-        self.plane().await?;
-        self.agent.amend(id, amendment).await
+    /// Returns whether the endpoint was connected.
+    async fn disconnect(&self, id: &str) -> bool {
+        drop(self.patience.plane_for_removal(&self.agent).await);
+        self.endpoints.detach(id).await
     }
 
     /// Extends the policy of a starting container to the interfaces that Docker has added.
     async fn guard(&self, id: &str) -> Result<(), ApiError> {
         let plane = self.plane().await?;
-        moves::finish_before_start(self, id).await;
-        let Some(endpoint) = plane.shared.directory().get(id).cloned() else {
+        moves::finish_before_start(&self.agent, id).await;
+        let Some(endpoint) = self.agent.endpoint(id) else {
             return Ok(());
         };
         if endpoint.has_docker_gateway() {
@@ -454,7 +213,7 @@ impl DockerDriver {
                 .amend(id.to_owned(), Amendment::BridgePort)
                 .await?;
         }
-        let has_several_networks = detours::guard_early(self, &endpoint.netns).await?;
+        let has_several_networks = detours::guard_early(&self.agent, &endpoint.netns).await?;
         plane
             .shared
             .names
@@ -463,17 +222,12 @@ impl DockerDriver {
     }
 
     async fn lose_gateway(&self, id: String) -> Result<(), ApiError> {
-        let endpoint = self
-            .plane_for_removal()
-            .await?
-            .shared
-            .directory()
-            .get(&id)
-            .cloned();
-        let namespace = endpoint.as_ref().map(|it| &it.netns);
+        self.patience.plane_for_removal(&self.agent).await?;
+        let (endpoint, inventory) = (self.agent.endpoint(&id), &self.agent.docker.inventory);
+        let container = endpoint.and_then(|it| inventory.in_namespace(&it.netns));
         let amendment = Amendment::LoseGateway {
-            has_docker_ports: namespace.is_some_and(|it| !self.namespaces.has_labelled_ports(it)),
-            is_running: namespace.is_some_and(|it| self.namespaces.is_running(it)),
+            has_docker_ports: !container.as_deref().is_some_and(has_labelled_ports),
+            is_running: container.is_some(),
         };
         self.agent.amend(id, amendment).await
     }
@@ -481,7 +235,8 @@ impl DockerDriver {
 
 impl Driver for DockerDriver {
     async fn request_pool(self: Arc<Self>, call: RequestPool) -> Result<Pool, DriverError> {
-        let pool = self.find_pool(call).await.map_err(driver_error)?;
+        self.plane().await.map_err(driver_error)?;
+        let pool = self.addresses.find_pool(&call).map_err(driver_error)?;
         let id = pool.to_string();
         Ok(Pool { id, pool })
     }
@@ -490,39 +245,39 @@ impl Driver for DockerDriver {
         self: Arc<Self>,
         call: RequestAddress,
     ) -> Result<Address, DriverError> {
-        let address = self.find_address(call).await.map_err(driver_error)?;
+        self.plane().await.map_err(driver_error)?;
+        let address = self
+            .addresses
+            .find_address(call)
+            .await
+            .map_err(driver_error)?;
         Ok(Address { address })
     }
 
     async fn release_address(self: Arc<Self>, call: ReleaseAddress) {
-        self.free_address(call).await;
+        drop(self.patience.plane_for_removal(&self.agent).await);
+        self.addresses.free_address(call).await;
     }
 
     async fn create_network(self: Arc<Self>, call: CreateNetwork) -> Result<(), DriverError> {
-        match &self.scope {
-            Scope::Host => host::create_network(&self, &call).await,
-            Scope::Swarm(invitations) => swarm::create_network(&self, &call, invitations).await,
-        }
-        .map_err(driver_error)?;
-        self.announcements.notify();
-        Ok(())
+        self.add_network(&call).await.map_err(driver_error)
     }
 
     async fn allocate_network(self: Arc<Self>, call: AllocateNetwork) {
         debug!(network = call.id, "network created in Docker's swarm");
-        self.networks_changed();
+        self.links.networks_changed();
     }
 
     async fn free_network(self: Arc<Self>, call: DeleteNetwork) {
         debug!(network = call.id, "network removed from Docker's swarm");
-        self.announcements.notify();
+        self.links.announced.notify_one();
     }
 
     async fn delete_network(self: Arc<Self>, call: DeleteNetwork) {
-        let record = self.records.networks.take(&call.id);
+        let record = self.agent.docker.records.networks.take(&call.id);
         // Docker's swarm calls this whenever the last task leaves a node.
         if let (Scope::Host, Some(record)) = (&self.scope, record) {
-            host::delete_network(&self, record).await;
+            host::delete_network(&self.agent, record).await;
         }
     }
 
@@ -541,11 +296,12 @@ impl Driver for DockerDriver {
         self: Arc<Self>,
         call: ProgramExternalConnectivity,
     ) -> Result<(), DriverError> {
-        let ports = host_binding::apply(&self.records, call.ports());
+        let ports = host_binding::apply(&self.agent.docker.records, call.ports());
         if ports.is_empty() {
             return Ok(());
         }
-        let published = self.amend(call.id, Amendment::Publish(ports)).await;
+        self.plane().await.map_err(driver_error)?;
+        let published = self.agent.amend(call.id, Amendment::Publish(ports)).await;
         published.map_err(driver_error)
     }
 
@@ -569,27 +325,22 @@ impl Driver for DockerDriver {
     }
 
     async fn leave(self: Arc<Self>, call: EndpointCall) {
-        let record = self.records.endpoints.get(&call.id);
-        if !self.disconnect(call.id).await {
+        let record = self.agent.docker.records.endpoints.get(&call.id);
+        if !self.disconnect(&call.id).await {
             // Docker cleans up after a reboot or a crash. The next container is probably not this one.
-            self.reservations
+            self.addresses
                 .fix(record.into_iter().flat_map(|record| record.addresses));
         }
     }
 
     async fn delete_endpoint(self: Arc<Self>, call: EndpointCall) {
         // An earlier agent may have made it. Docker gives its addresses back next.
-        let record = self.records.endpoints.take(&call.id);
-        self.reservations
+        let record = self.agent.docker.records.endpoints.take(&call.id);
+        self.addresses
             .fix(record.into_iter().flat_map(|record| record.fixed));
         // After a failed join there is no other call.
-        self.disconnect(call.id).await;
+        self.disconnect(&call.id).await;
     }
-}
-
-pub(super) fn joining(occasion: Occasion, ports: &[PortRequest]) -> Joining {
-    let ports = ports.iter().map(|port| port.spec.at(0)).collect();
-    Joining { occasion, ports }
 }
 
 /// What is left to Docker: it moves the interface into the container, and leads the default route through the gateway if
@@ -615,13 +366,4 @@ fn joined(network: &ClusterNetwork, record: &EndpointRecord, interface: String) 
         gateway_ipv6: gateway(false),
         disable_gateway_service: network.internal,
     }
-}
-
-/// The error as Docker shows it to the user.
-pub(super) fn driver_error(error: ApiError) -> DriverError {
-    let ApiError { error, help, .. } = error;
-    DriverError(match help {
-        Some(help) => format!("{error}; {help}"),
-        None => error,
-    })
 }

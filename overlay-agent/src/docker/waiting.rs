@@ -1,18 +1,23 @@
-//! How Docker's calls and the comparisons wait for the cluster.
+//! How Docker's calls wait for the data plane. Docker waits for the driver while it starts, so each wait has a deadline.
 
-use std::{collections::BTreeMap, future::pending, pin::pin, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
-use overlay_model::ClusterView;
+use futures_util::FutureExt as _;
+use overlay_api::ApiError;
 use parking_lot::Mutex;
 use tokio::{
-    sync::watch,
-    time::{Instant, timeout_at},
+    task::coop::unconstrained,
+    time::{Instant, timeout, timeout_at},
 };
+use tracing::debug;
 
-use crate::{
-    agent::Agent,
-    member::{Access, Plane},
-};
+use crate::{agent::Agent, member::Plane};
+
+/// The beginning of the refusal, which Docker keeps as the container's error.
+pub(crate) const CANNOT_START: &str = "overlay-agent cannot start";
+
+/// How long a call that removes something waits. The next comparison removes what is left.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long after a missed deadline further calls fail at once.
 const AFTERMATH: Duration = Duration::from_secs(3);
@@ -22,27 +27,56 @@ const AFTERMATH: Duration = Duration::from_secs(3);
 /// (<https://github.com/moby/moby/blob/v28.5.2/daemon/cluster/noderunner.go#L325>).
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How long the calls of the driver wait for the cluster.
 #[derive(Debug)]
 pub(super) struct Patience {
     plane: Deadlines,
     /// The same for [`MANAGER_TIMEOUT`].
     on_manager: Deadlines,
-    /// By Docker's identifier.
-    networks: Deadlines,
 }
 
 impl Patience {
-    pub(super) fn new([for_plane, for_network]: [Duration; 2]) -> Self {
+    pub(super) fn new(timeout: Duration) -> Self {
         Self {
-            plane: Deadlines::new(for_plane),
+            plane: Deadlines::new(timeout),
             on_manager: Deadlines::new(MANAGER_TIMEOUT),
-            networks: Deadlines::new(for_network),
         }
     }
 
+    /// The data plane. Waits for it while the agent rejoins its swarm.
+    pub(super) async fn plane(&self, agent: &Agent) -> Result<Arc<Plane>, ApiError> {
+        let mut planes = agent.planes.clone();
+        if agent.is_resuming() {
+            let resumed = planes.wait_for(Option::is_some).map(drop);
+            if !self.for_start(agent, resumed).await {
+                debug!("Docker sent a request before this node rejoined its cluster");
+            }
+        }
+        present_plane(agent)
+    }
+
+    pub(super) async fn plane_for_removal(&self, agent: &Agent) -> Result<Arc<Plane>, ApiError> {
+        let waited = timeout(REMOVAL_TIMEOUT, self.plane(agent)).await;
+        waited.unwrap_or_else(|_elapsed| agent.plane())
+    }
+
+    /// False if the deadline passes first. That is for the managers: a busy host may take longer to load the programs.
+    pub(super) async fn for_start(&self, agent: &Agent, started: impl Future<Output = ()>) -> bool {
+        if agent.lifecycle().is_ok_and(|it| it.is_stuck()) {
+            return false;
+        }
+        let mut started = pin!(started);
+        let is_manager = || agent.docker.progress.is_manager();
+        if self.for_plane(&mut started, is_manager).await {
+            return true;
+        }
+        if let Some(lifecycle) = &agent.lifecycle {
+            lifecycle.wait_for_programs().await;
+        }
+        unconstrained(started).now_or_never().is_some()
+    }
+
     /// False if the deadline passes first. The role is only asked when the shorter one has passed: it may not be known before.
-    pub(super) async fn for_plane(
+    async fn for_plane(
         &self,
         started: impl Future<Output = ()>,
         is_manager: impl FnOnce() -> bool,
@@ -53,27 +87,28 @@ impl Patience {
             None => !is_manager() && waiting.await.is_some(),
         }
     }
+}
 
-    /// `None` if the deadline for the network with this identifier passes first.
-    pub(super) async fn for_network<T>(
-        &self,
-        id: &str,
-        done: impl Future<Output = T>,
-    ) -> Option<T> {
-        self.networks.wait(id, done).await
-    }
+/// The data plane, without waiting.
+pub(super) fn present_plane(agent: &Agent) -> Result<Arc<Plane>, ApiError> {
+    agent.plane().map_err(|mut refusal| {
+        if agent.is_resuming() {
+            refusal.error = format!("{CANNOT_START}: {}", refusal.error);
+        }
+        refusal
+    })
 }
 
 /// Calls that wait for the same thing share a deadline. Docker makes them one after the other, and the sum of their
 /// timeouts would exceed its own.
 #[derive(Debug)]
-struct Deadlines {
+pub(super) struct Deadlines {
     timeout: Duration,
     by_subject: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl Deadlines {
-    fn new(timeout: Duration) -> Self {
+    pub(super) fn new(timeout: Duration) -> Self {
         let by_subject = Mutex::default();
         Self {
             timeout,
@@ -82,7 +117,7 @@ impl Deadlines {
     }
 
     /// `None` if the deadline passes first.
-    async fn wait<T>(&self, subject: &str, done: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn wait<T>(&self, subject: &str, done: impl Future<Output = T>) -> Option<T> {
         let deadline = {
             let (mut deadlines, now) = (self.by_subject.lock(), Instant::now());
             deadlines.retain(|_, deadline| now < *deadline + AFTERMATH);
@@ -96,56 +131,9 @@ impl Deadlines {
     }
 }
 
-/// Reports every new view, and when this node enters or leaves its cluster.
-pub(super) struct ClusterChanges {
-    planes: watch::Receiver<Option<Arc<Plane>>>,
-    /// `None` in a static cluster.
-    memberships: Option<watch::Receiver<Option<Arc<Access>>>>,
-    view: Option<watch::Receiver<Arc<ClusterView>>>,
-}
-
-impl ClusterChanges {
-    pub(super) fn new(agent: &Agent) -> Self {
-        let mut changes = Self {
-            planes: agent.planes.clone(),
-            memberships: agent.lifecycle.as_ref().map(|it| it.subscribe()),
-            view: None,
-        };
-        changes.watch_view();
-        changes
-    }
-
-    pub(super) async fn next(&mut self) {
-        let is_new_membership = tokio::select! {
-            () = changed(Some(&mut self.planes)) => false,
-            () = changed(self.view.as_mut()) => false,
-            () = changed(self.memberships.as_mut()) => true,
-        };
-        if is_new_membership {
-            self.watch_view();
-        }
-    }
-
-    fn watch_view(&mut self) {
-        let memberships = self.memberships.as_ref();
-        let access = memberships.and_then(|memberships| memberships.borrow().clone());
-        self.view = access.map(|access| access.view.clone());
-    }
-}
-
-/// Waits for ever if there is no sender.
-pub(super) async fn changed<T>(receiver: Option<&mut watch::Receiver<T>>) {
-    if let Some(receiver) = receiver
-        && receiver.changed().await.is_ok()
-    {
-        return;
-    }
-    pending::<()>().await;
-}
-
 #[cfg(test)]
 mod tests {
-    use std::future::ready;
+    use std::future::{pending, ready};
 
     use tokio::time::sleep;
 

@@ -7,12 +7,10 @@ use std::{
 };
 
 use overlay_api::{ApiError, types::Check};
-use overlay_config::Settings;
 use overlay_docker::{DRIVER, engine::Engine};
-use tokio::time::timeout;
 
 use super::{fail, failure, problems::DOCKER};
-use crate::agent::docker::records::plugin_marker;
+use crate::agent::{Agent, docker::records::plugin_marker};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -22,27 +20,21 @@ const CRASHING: [&str; 3] = ["29.0.0", "29.0.1", "29.0.2"];
 /// Where Docker mounts the network namespaces of its containers.
 const NAMESPACES: &str = "/run/docker/netns";
 
-pub(super) async fn check(settings: &Settings) -> Option<Check> {
-    let docker = &settings.docker;
-    if !docker.is_there() {
+pub(super) async fn check(agent: &Agent) -> Option<Check> {
+    let (settings, client) = (&agent.settings, &agent.docker.client);
+    if !settings.docker.is_there() {
         return None;
     }
-    // Another check reports a Docker that does not answer.
-    let release = timeout(TIMEOUT, Engine::release(&docker.engine)).await;
-    if let Err(error) = check_engine(&release.ok()?.ok()?) {
+    let release = async |engine: Engine| Ok(engine.release().to_owned());
+    if let Err(error) = check_engine(&client.ask(TIMEOUT, release).await?) {
         return Some(failure(DOCKER, error));
     }
     if !plugin_marker(&settings.data_dir).exists() {
         return None;
     }
     let plugin = format!("{DRIVER}:latest");
-    let asking = async {
-        Engine::connect(&docker.engine)
-            .await?
-            .has_plugin(&plugin)
-            .await
-    };
-    let is_enabled = timeout(TIMEOUT, asking).await.ok()?.ok()?;
+    let asking = async |engine: Engine| engine.has_plugin(&plugin).await;
+    let is_enabled = client.ask(TIMEOUT, asking).await?;
     (!is_enabled).then(|| {
         fail(
             DOCKER,

@@ -1,14 +1,14 @@
 //! How far the nodes of Docker Swarm have come in joining the cluster. `overlay setup` shows that, and `doctor` waits for it, because a
 //! joining node looks like a broken one.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use overlay_api::{
     ApiError,
     types::{Check, CheckVerdict, NodeState, SetupProgress},
 };
-use overlay_docker::engine::{Engine, EngineError, EngineNode, LocalNode};
+use overlay_docker::engine::{EngineError, EngineNode, LocalNode};
 use overlay_model::{Member, Role};
 use tokio::{
     net::TcpStream,
@@ -19,7 +19,10 @@ use super::{fail, ok, problems, warn};
 use crate::{
     agent::{
         Agent,
-        docker::joining::{INVITATIONS, obstacle},
+        docker::{
+            Standing,
+            joining::{INVITATIONS, obstacle},
+        },
     },
     clock::unix_time,
     member::Access,
@@ -46,7 +49,7 @@ fn refused(error: &EngineError) -> ApiError {
 }
 
 pub(crate) async fn set_up(agent: &Agent) -> Result<SetupProgress, ApiError> {
-    let connected = Engine::connect(&agent.settings.docker.engine).await;
+    let connected = agent.docker.client.engine().await;
     let engine = connected.map_err(|error| refused(&error))?;
     let own = engine.local_node().await.map_err(|error| refused(&error))?;
     if own.is_inactive {
@@ -112,8 +115,10 @@ async fn own_stage(agent: &Agent, own: &LocalNode) -> Option<Check> {
     if let Some(failure) = listed.find(|it| it.kind == Kind::Node && it.problem.is_outage) {
         return problems::check(failure);
     }
-    let records = agent.docker.as_ref()?;
-    if records.is_invited.load(Ordering::Relaxed) {
+    if !agent.settings.docker.is_enabled {
+        return None;
+    }
+    if !matches!(agent.docker.progress.standing(), Standing::Uninvited) {
         return Some(warn(NAME, "this node is joining", ASK_A_MANAGER));
     }
     // Unlike the managers' port, that of the gossip is never Docker's.
@@ -134,7 +139,7 @@ pub(super) async fn await_nodes(agent: &Agent) -> Vec<(EngineNode, Check)> {
         return found;
     }
     let waiting = async {
-        let engine = Engine::connect(&agent.settings.docker.engine).await?;
+        let engine = agent.docker.client.engine().await?;
         if agent.plane().is_err() {
             // A network that was just created forms the cluster.
             agent.compare_swarm().await;

@@ -48,11 +48,10 @@ use rules::ClusterPorts;
 pub(crate) use rules::{
     Verdict, check_opened_chains, check_output_rules, verdict_for_client, verdict_for_container,
 };
-use tokio::time::timeout;
 
 pub(crate) use self::bridge::{SOURCE_CHECK_ADVICE, spoofed_packets};
 use crate::{
-    agent::{Agent, docker::Records},
+    agent::Agent,
     host_network::{docker_bridges, port_users::Listeners},
     member::{Plane, how_to_join},
     owner::{self, Owner},
@@ -106,7 +105,7 @@ async fn local_checks(agent: &Agent) -> Result<Vec<Check>, ApiError> {
             None => prerequisites(&agent.settings.docker),
         };
         checks.push(host::data_directory(&agent.settings.data_dir));
-        checks.extend(missing_plugin(&agent.settings.docker).await);
+        checks.extend(missing_plugin(agent).await);
         checks.extend(integrations(agent).await);
         return Ok(checks);
     };
@@ -165,23 +164,23 @@ async fn this_host_at_rest(
 
 /// The checks of metrics and Docker, and the listed problems.
 async fn integrations(agent: &Agent) -> Vec<Check> {
-    let (of_engine, labels) =
-        tokio::join!(engine::check(&agent.settings), other_drivers::checks(agent));
+    let (of_engine, labels) = tokio::join!(engine::check(agent), other_drivers::checks(agent));
     let is_engine_usable = of_engine.is_none();
     let mut checks = Vec::from_iter(of_engine);
     let problem = agent.metrics_problem.borrow().clone();
     checks.extend(metrics(agent.settings.metrics, problem.as_deref()));
     checks.extend(labels);
     let mut listed = agent.problems.all();
-    if let Some(records) = &agent.docker {
+    if agent.settings.docker.is_enabled {
         // They cannot be checked again without Docker.
-        listed.retain(|it| records.engine_error().is_none() || !Kind::OF_DOCKER.contains(&it.kind));
+        let is_connected = agent.docker.client.error().is_none();
+        listed.retain(|it| is_connected || !Kind::OF_DOCKER.contains(&it.kind));
         // The package enables the Docker driver even on hosts without Docker.
         if agent.settings.docker.is_there() {
-            checks.extend(docker(agent, records, &listed).filter(|_| is_engine_usable));
-            checks.extend(half_moved(records));
+            checks.extend(docker(agent, &listed).filter(|_| is_engine_usable));
+            checks.extend(half_moved(agent));
         }
-        checks.extend(docker_records(&records.damaged()));
+        checks.extend(docker_records(&agent.docker.records.damaged()));
     }
     checks.extend(listed.into_iter().filter_map(problems::check));
     checks
@@ -297,8 +296,8 @@ fn metrics(address: Option<SocketAddr>, problem: Option<&str>) -> Option<Check> 
 }
 
 /// Whether Docker can use the networks, and gets all that it asks for.
-fn docker(agent: &Agent, records: &Records, listed: &[Listed]) -> Option<Check> {
-    if let Some(why) = records.engine_error() {
+fn docker(agent: &Agent, listed: &[Listed]) -> Option<Check> {
+    if let Some(why) = agent.docker.client.error() {
         let remedy = "start Docker or correct docker.engine; running containers stay connected";
         return Some(warn(problems::DOCKER, why, remedy));
     }
@@ -313,14 +312,14 @@ fn docker(agent: &Agent, records: &Records, listed: &[Listed]) -> Option<Check> 
 }
 
 /// For a node outside any cluster: a host of Docker Swarm without the plugin.
-async fn missing_plugin(docker: &DockerSettings) -> Option<Check> {
+async fn missing_plugin(agent: &Agent) -> Option<Check> {
     const TIMEOUT: Duration = Duration::from_secs(3);
+    let docker = &agent.settings.docker;
     if docker.is_for_swarm || !docker.is_there() {
         return None;
     }
-    // Another check reports a Docker that does not answer.
-    let asking = async { Engine::connect(&docker.engine).await?.local_node().await };
-    timeout(TIMEOUT, asking).await.ok()?.ok()?.id?;
+    let asking = async |engine: Engine| engine.local_node().await;
+    agent.docker.client.ask(TIMEOUT, asking).await?.id?;
     // It is the next step of every installation. Once the swarm has networks of this driver, the managers' check fails.
     Some(warn(
         problems::DOCKER,
@@ -329,8 +328,8 @@ async fn missing_plugin(docker: &DockerSettings) -> Option<Check> {
     ))
 }
 
-fn half_moved(records: &Records) -> Option<Check> {
-    let mut services = records.half_moved.lock().clone();
+fn half_moved(agent: &Agent) -> Option<Check> {
+    let mut services = agent.docker.findings.half_moved.lock().clone();
     services.sort();
     let detail = format!(
         "on Docker's overlay driver and on this one: {}",

@@ -7,7 +7,7 @@ use std::{
 
 use overlay_api::types::Check;
 use overlay_docker::{
-    engine::{Engine, EngineError, EngineNetwork, EngineService, ListedContainer},
+    engine::{EngineError, EngineNetwork, EngineService, ListedContainer},
     is_our_driver,
 };
 use overlay_model::{
@@ -39,7 +39,7 @@ pub(super) async fn checks(agent: &Agent) -> Vec<Check> {
         return Vec::new();
     }
     let asking = async {
-        let engine = Engine::connect(&docker.engine).await?;
+        let engine = agent.docker.client.engine().await?;
         let (local, containers) = tokio::try_join!(engine.local_node(), engine.running())?;
         let services = if local.swarm.is_some() && local.is_manager {
             engine.services().await?.objects
@@ -61,11 +61,9 @@ pub(super) async fn checks(agent: &Agent) -> Vec<Check> {
             .shared
             .directory()
             .iter()
-            .map(|it| format!("/{}", it.name))
+            .map(|it| it.name.clone())
             .collect();
-        objects
-            .containers
-            .retain(|it| !it.names.iter().any(|name| attached.contains(name)));
+        objects.containers.retain(|it| !attached.contains(&it.name));
     }
     objects.findings()
 }
@@ -90,13 +88,8 @@ impl Objects {
                     .iter()
                     .all(|endpoint| ids.contains(&endpoint.network))
         });
-        let containers = containers.filter_map(|it| {
-            describe(
-                "container",
-                it.names.first()?.trim_start_matches('/'),
-                &it.labels,
-            )
-        });
+        let containers =
+            containers.filter_map(|it| describe("container", it.name.as_str(), &it.labels));
         let users: Vec<String> = services.chain(containers).collect();
         let networks = foreign.filter_map(|it| {
             let is_ours =

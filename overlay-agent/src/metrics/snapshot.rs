@@ -44,7 +44,7 @@ impl Collector {
         let consensus = access
             .as_ref()
             .and_then(|access| consensus(access, &status));
-        let (docker, problems) = (self.agent.docker.as_ref(), &self.agent.problems);
+        let (docker, problems) = (&self.agent.settings.docker, &self.agent.problems);
         let checks = self.agent.verdicts.lock().clone();
         Ok(Snapshot {
             checks,
@@ -56,7 +56,8 @@ impl Collector {
                 .map(|access| certificates(access, manager.as_ref())),
             consensus,
             problems: problems.counts(Kind::all()),
-            docker_problems: docker.map_or_else(Vec::new, |_| problems.counts(Kind::OF_DOCKER)),
+            docker_problems: problems
+                .counts(Kind::OF_DOCKER.into_iter().filter(|_| docker.is_enabled)),
         })
     }
 

@@ -35,7 +35,7 @@ pub use self::{
     uninstall::{Extent, Uninstalled, uninstall},
 };
 use crate::{
-    agent::{Agent, docker::Records, task_networks},
+    agent::{Agent, docker::Docker, task_networks},
     docker, doctor, explain,
     host_network::{self, boot, firewall::Firewall},
     member::{Lifecycle, Plane, Planes},
@@ -90,10 +90,9 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     } else if !boot::has_data_plane() {
         boot::AWAITS_DOCKER.set(&settings.run_dir, "")?;
     }
-    let docker_records = (settings.docker.is_enabled).then(|| Records::open(&settings.data_dir));
-    let docker_records = docker_records.transpose()?.map(Arc::new);
 
     let started = Instant::now();
+    let docker = Docker::open(&settings, started)?;
     let mut tasks = Supervisor::new(cancel.clone());
     let (events, _) = broadcast::channel(upkeep::EVENT_BACKLOG);
     let (planes, current_plane) = watch::channel(None);
@@ -116,7 +115,7 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
         started,
         planes: current_plane,
         lifecycle,
-        docker: docker_records.clone(),
+        docker,
         problems,
         attaching: task_networks::Attaching::default(),
         metrics_problem: current_problem,
@@ -134,8 +133,8 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     let deputy = swarm_socket
         .map(|it| Deputy::start(it, &agent.settings))
         .transpose()?;
-    if let Some(records) = docker_records {
-        let driver = docker::run(docker_socket, Arc::clone(&agent), records);
+    if agent.settings.docker.is_enabled {
+        let driver = docker::run(docker_socket, Arc::clone(&agent));
         tasks.spawn_graceful("Docker", driver);
     }
     if let Some(address) = agent.settings.metrics {

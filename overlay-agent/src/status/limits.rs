@@ -42,7 +42,7 @@ impl DockerUse {
             return found;
         }
         let asking = async {
-            let engine = Engine::connect(&docker.engine).await?;
+            let engine = agent.docker.client.engine().await?;
             let networks = engine.networks().await?.objects;
             let listed = networks.clone();
             let bridges = spawn_blocking(move || bridges(&listed)).await;

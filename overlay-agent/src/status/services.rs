@@ -100,12 +100,7 @@ pub(crate) async fn count_degraded(agent: &Agent, access: &Access) -> Option<u64
         return None;
     }
     let services = list(agent).await.ok()?;
-    let is_excused = |name| {
-        agent
-            .docker
-            .as_ref()
-            .is_some_and(|it| it.excused.lock().is_on_purpose(name))
-    };
+    let is_excused = |name| agent.docker.findings.excused.lock().is_on_purpose(name);
     let short = services
         .iter()
         .filter(|service| service.service_status.is_short() && !is_excused(&service.spec.name));

@@ -7,12 +7,12 @@ use overlay_api::{
     ApiError, advice,
     types::{AttachRequest, DockerAttach, EndpointOptions},
 };
-use overlay_docker::engine::{Container, Engine, EngineError};
+use overlay_docker::engine::{Container, EngineError};
 use overlay_model::{Attachment, MacAddress};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-use super::records::Records;
+use super::{inventory, records::Records};
 use crate::{
     agent::{Agent, check_dns_names},
     problems::Problem,
@@ -39,15 +39,17 @@ struct Wanted {
 /// Attaches a running container, and remembers that.
 pub(crate) async fn attach(agent: &Agent, call: DockerAttach) -> Result<Arc<Attachment>, ApiError> {
     check_dns_names(call.options.aliases.iter())?;
-    let records = agent.docker.clone().ok_or_else(|| {
-        ApiError::conflict("Docker support is disabled in this agent").with_help(format!(
-            "set `docker.enabled: true` in the configuration file and {}",
-            advice::restart_agent()
-        ))
-    })?;
-    let engine = Engine::connect(&agent.settings.docker.engine).await;
+    if !agent.settings.docker.is_enabled {
+        return Err(
+            ApiError::conflict("Docker support is disabled in this agent").with_help(format!(
+                "set `docker.enabled: true` in the configuration file and {}",
+                advice::restart_agent()
+            )),
+        );
+    }
+    let (engine, records) = (agent.docker.client.engine().await, &agent.docker.records);
     let engine = engine.map_err(|error| refused(&error))?;
-    let container = engine.container(&call.container).await;
+    let container = inventory::inspect(&engine, &call.container).await;
     let container = container.map_err(|error| refused(&error))?;
     if container.namespace.as_os_str().is_empty() {
         return Err(
@@ -66,20 +68,20 @@ pub(crate) async fn attach(agent: &Agent, call: DockerAttach) -> Result<Arc<Atta
     let made = connect(agent, &container, &wanted).await?;
     wanted.endpoint.clone_from(&made.id);
     wanted.addresses = made.addresses().collect();
-    let mut all = records.attached.get(&container.id).unwrap_or_default();
+    let mut all = records
+        .attached
+        .get(container.id.as_str())
+        .unwrap_or_default();
     all.endpoints.push(wanted);
-    let kept = records.attached.put(&container.id, all);
+    let kept = records.attached.put(container.id.as_str(), all);
     kept.map_err(|error| ApiError::internal(&error))?;
     Ok(made)
 }
 
 /// A container runs: it gets the endpoints that it does not have. Returns what could not be done.
-pub(crate) async fn attach_again(
-    agent: &Agent,
-    records: &Records,
-    container: &Container,
-) -> Vec<Problem> {
-    let Some(mut all) = records.attached.get(&container.id) else {
+pub(crate) async fn attach_again(agent: &Agent, container: &Container) -> Vec<Problem> {
+    let records = &agent.docker.records;
+    let Some(mut all) = records.attached.get(container.id.as_str()) else {
         return Vec::new();
     };
     let mut problems = Vec::new();
@@ -122,7 +124,7 @@ pub(crate) async fn attach_again(
         }
     }
     if all != before
-        && let Err(error) = records.attached.put(&container.id, all)
+        && let Err(error) = records.attached.put(container.id.as_str(), all)
     {
         problems.push(Problem::failed(
             "could not save its record",

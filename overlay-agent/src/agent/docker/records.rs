@@ -7,11 +7,9 @@ use std::{
     fs,
     net::IpAddr,
     path::{Path, PathBuf},
-    sync::atomic::AtomicBool,
 };
 
 use ipnet::IpNet;
-use overlay_api::types::DnsRules;
 use overlay_files::{
     FileError,
     format::{self, Formatted},
@@ -19,13 +17,9 @@ use overlay_files::{
 use overlay_model::{MacAddress, chain};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::{
-    sync::{Notify, watch},
-    time::Instant,
-};
 use tracing::warn;
 
-use super::{attached::AttachedRecord, grace_period::Excused};
+use super::attached::AttachedRecord;
 
 /// The newest format of these files, and the one that is written.
 const FORMAT: u64 = 1;
@@ -89,7 +83,7 @@ pub(crate) struct BridgeRecord {
     pub(crate) host_binding: IpAddr,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Records {
     pub(crate) networks: RecordSet<NetworkRecord>,
     pub(crate) endpoints: RecordSet<EndpointRecord>,
@@ -99,25 +93,6 @@ pub(crate) struct Records {
     pub(crate) images: RecordSet<ImageRecord>,
     /// At most one.
     pub(crate) bridges: RecordSet<BridgeRecord>,
-    /// Asks for a comparison of the swarm with Docker's.
-    pub(crate) compare_swarm: Notify,
-    /// Asks the next comparison to form the cluster. Not on disk.
-    pub(crate) wants_cluster: AtomicBool,
-    /// Whether the last comparison found that this worker has been invited to the cluster. Not on disk.
-    pub(crate) is_invited: AtomicBool,
-    /// When the last finished comparison began. Not on disk.
-    pub(crate) swarm_compared: watch::Sender<Option<Instant>>,
-    /// Docker networks that cannot be linked to a network of the cluster, each with the reason. Sent whenever a network has found its
-    /// counterpart, too. Not on disk.
-    pub(crate) conflicts: watch::Sender<BTreeMap<String, String>>,
-    /// Why the agent is not connected to Docker. Not on disk.
-    pub(crate) engine_error: watch::Sender<Option<String>>,
-    /// Not on disk.
-    pub(crate) excused: Mutex<Excused>,
-    /// The services that are on Docker's overlay driver and on this one, by name. Not on disk.
-    pub(crate) half_moved: Mutex<Vec<String>>,
-    /// By the path of the network namespace. Not on disk.
-    pub(crate) dns_rules: Mutex<BTreeMap<PathBuf, DnsRules>>,
 }
 
 /// The file by which the agent expects the plugin before Docker runs. The package's scripts know it, too.
@@ -139,21 +114,7 @@ impl Records {
             attached: RecordSet::open(directory.join("attached"))?,
             images: RecordSet::open(directory.join("images"))?,
             bridges: RecordSet::open(directory.join("bridges"))?,
-            compare_swarm: Notify::new(),
-            wants_cluster: AtomicBool::default(),
-            is_invited: AtomicBool::default(),
-            swarm_compared: watch::Sender::default(),
-            conflicts: watch::Sender::default(),
-            engine_error: watch::Sender::default(),
-            excused: Mutex::default(),
-            half_moved: Mutex::default(),
-            dns_rules: Mutex::default(),
         })
-    }
-
-    /// Why the agent is not connected to Docker; `None`: it is.
-    pub(crate) fn engine_error(&self) -> Option<String> {
-        self.engine_error.borrow().clone()
     }
 
     /// Files of containers that cannot be read. Those of networks are written anew from what Docker says.
@@ -170,6 +131,17 @@ pub(crate) struct RecordSet<T> {
     objects: Mutex<BTreeMap<String, T>>,
     /// Files that could not be read at the start, by identifier.
     damaged: BTreeMap<String, PathBuf>,
+}
+
+/// For an agent that is no driver, and so saves nothing.
+impl<T> Default for RecordSet<T> {
+    fn default() -> Self {
+        Self {
+            directory: PathBuf::new(),
+            objects: Mutex::default(),
+            damaged: BTreeMap::new(),
+        }
+    }
 }
 
 impl<T: Clone + Serialize + DeserializeOwned> RecordSet<T> {
@@ -210,6 +182,10 @@ impl<T: Clone + Serialize + DeserializeOwned> RecordSet<T> {
 
     pub(crate) fn get(&self, id: &str) -> Option<T> {
         overlay_files::lock(&self.objects).get(id).cloned()
+    }
+
+    pub(crate) fn contains(&self, id: &str) -> bool {
+        overlay_files::lock(&self.objects).contains_key(id)
     }
 
     pub(crate) fn all(&self) -> BTreeMap<String, T> {

@@ -5,7 +5,7 @@
 //! Without rules, the interface on `ingress` is [confined](ingress) to the replies of Docker's routing mesh.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     ops::RangeInclusive,
     path::{Path, PathBuf},
     sync::Arc,
@@ -23,28 +23,30 @@ use tracing::warn;
 
 use super::networks::Networks;
 use crate::{
-    docker::{driver::DockerDriver, waiting::ClusterChanges},
+    agent::Agent,
+    docker::{changes::ClusterChanges, endpoints::attached},
     host_network::{
         foreign::{self, OtherNetworks},
         ingress,
     },
+    member::Plane,
     problems::{Kind, Problem},
 };
 
 /// Closes or confines the interfaces that Docker has made so far, before the container runs. This needs no answer of Docker's API, and
 /// nothing that an earlier call has found out. Returns whether the container has several networks with names.
 pub(in crate::docker) async fn guard_early(
-    driver: &DockerDriver,
+    agent: &Agent,
     namespace: &Path,
 ) -> Result<bool, ApiError> {
-    let ours = endpoints_in(driver, namespace)?;
+    let ours = endpoints_in(agent, namespace)?;
     let (path, endpoints) = (namespace.to_owned(), ours.clone());
     let Some(others) = in_container(move || OtherNetworks::find(&path, &endpoints)).await? else {
         return Ok(true);
     };
     let has_several = ours.len() > 1 || others.has_added;
     if others.ingress.is_some() {
-        let mut wanted = Wanted::of(driver, others, &ours)?;
+        let mut wanted = Wanted::of(agent, others, &ours)?;
         // Docker may have further networks to join, and those may need the gateway.
         if wanted.rules == RuleState::Present {
             wanted.rules = RuleState::Unknown;
@@ -56,18 +58,14 @@ pub(in crate::docker) async fn guard_early(
 
 /// Does the same whenever the cluster gives a running container its first rules, or takes its last. [`Detours`] only knows the
 /// containers that Docker's API has shown, which may take long after a start of the agent.
-pub(in crate::docker) async fn follow_rules(driver: Arc<DockerDriver>) {
-    let mut cluster = ClusterChanges::new(&driver.agent);
+pub(in crate::docker) async fn follow_rules(agent: Arc<Agent>) {
+    let mut cluster = ClusterChanges::new(&agent);
     let mut before = None;
     loop {
-        let view = driver.view();
-        if let (Some(view), Ok(plane)) = (&view, driver.agent.plane()) {
-            let due: BTreeSet<PathBuf> = (plane.shared.directory().iter())
-                .filter(|it| it.is_dockers && have_rules_changed(it, before.as_deref(), view))
-                .map(|it| it.netns.clone())
-                .collect();
-            for namespace in due {
-                if let Err(error) = guard_early(&driver, &namespace).await {
+        let view = agent.view();
+        if let (Some(view), Ok(plane)) = (&view, agent.plane()) {
+            for namespace in with_other_rules(&plane, before.as_deref(), view) {
+                if let Err(error) = guard_early(&agent, &namespace).await {
                     warn!(%error, namespace = %namespace.display(), "could not apply a container's rules to Docker's own networks; trying again when Docker has listed it");
                 }
             }
@@ -77,6 +75,23 @@ pub(in crate::docker) async fn follow_rules(driver: Arc<DockerDriver>) {
         }
         cluster.next().await;
     }
+}
+
+/// The namespaces of Docker's containers whose rules differ between the views.
+fn with_other_rules(
+    plane: &Plane,
+    before: Option<&ClusterView>,
+    view: &ClusterView,
+) -> BTreeSet<PathBuf> {
+    // Every start changes the leases.
+    if before.is_some_and(|it| it.services == view.services && it.networks == view.networks) {
+        return BTreeSet::new();
+    }
+    let directory = plane.shared.directory();
+    let changed = directory
+        .iter()
+        .filter(|it| it.is_dockers && have_rules_changed(it, before, view));
+    changed.map(|it| it.netns.clone()).collect()
 }
 
 /// Without an earlier view, any rules are new.
@@ -121,14 +136,14 @@ struct Wanted {
 
 impl Wanted {
     fn of(
-        driver: &DockerDriver,
+        agent: &Agent,
         others: OtherNetworks,
         ours: &[Arc<Attachment>],
     ) -> Result<Self, ApiError> {
-        let view = driver
+        let view = agent
             .view()
             .ok_or_else(|| ApiError::unavailable("this node has not rejoined its cluster yet"))?;
-        let desired = driver.agent.plane()?.shared.desired();
+        let desired = agent.plane()?.shared.desired();
         // A static cluster has no view.
         let rules = (ours.iter()).map(|it| rules_of(it, &view, desired.network_by_vni(it.vni)));
         let service = ours.iter().find_map(|it| view.services.get(&it.service?));
@@ -187,96 +202,58 @@ fn rules_of(
     subject.enforced_rules()
 }
 
-/// The running containers that have networks of other drivers, by identifier.
-#[derive(Default)]
-pub(super) struct Detours(BTreeMap<String, Known>);
-
-struct Known {
+/// The networks of a running container, some of which are of other drivers.
+pub(super) struct Detours {
     networks: Networks,
-    namespace: PathBuf,
     /// As of the last time that it was guarded.
     applied: Option<Wanted>,
 }
 
 impl Detours {
-    pub(super) fn note(
-        &mut self,
-        driver: &DockerDriver,
-        container: &Container,
-        networks: Networks,
-    ) {
-        if networks.others() == OtherNetworks::default() {
-            return self.forget(driver, &container.id);
-        }
-        let (namespace, applied) = (container.namespace.clone(), None);
-        self.0.insert(
-            container.id.clone(),
-            Known {
-                networks,
-                namespace,
-                applied,
-            },
-        );
+    pub(super) fn of(networks: Networks) -> Option<Self> {
+        let applied = None;
+        (networks.others() != OtherNetworks::default()).then_some(Self { networks, applied })
     }
 
     /// Follows a change of the container's rules or ports.
     pub(super) async fn guard(
         &mut self,
-        driver: &DockerDriver,
+        agent: &Agent,
         container: &Container,
-        endpoints: &[Arc<Attachment>],
     ) -> Result<(), ApiError> {
-        let Some(known) = self
-            .0
-            .get_mut(&container.id)
-            .filter(|_| !endpoints.is_empty())
-        else {
-            return Ok(());
-        };
-        let wanted = Wanted::of(driver, known.networks.others(), endpoints)?;
-        if known.applied.as_ref() == Some(&wanted) {
+        let (others, endpoints) = (self.networks.others(), attached(agent, container));
+        if endpoints.is_empty() {
             return Ok(());
         }
-        let Known {
-            networks,
-            namespace,
-            ..
-        } = &*known;
-        let problem = (wanted.rules == RuleState::Present && networks.others().has_added).then(|| {
+        let wanted = Wanted::of(agent, others, &endpoints)?;
+        if self.applied.as_ref() == Some(&wanted) {
+            return Ok(());
+        }
+        let problem = (wanted.rules == RuleState::Present && others.has_added).then(|| {
             Problem::new(
                 format!(
                     "container {} can get round its rules on networks of other drivers: {}",
                     container.name,
-                    networks.added().join(", ")
+                    self.networks.added().join(", ")
                 ),
                 "its rules, also those of a shared network, only cover networks of this driver; disconnect it from the others, or move them over (see docs/migration.md)",
             )
         });
-        driver
-            .agent
+        agent
             .problems
-            .report(Kind::Policy, &namespace.to_string_lossy(), problem);
-        let ours = endpoints_in(driver, namespace)?;
+            .report(Kind::Policy, container.id.as_str(), problem);
+        let ours = endpoints_in(agent, &container.namespace)?;
         wanted
             .clone()
-            .apply(namespace, networks.others(), ours)
+            .apply(&container.namespace, others, ours)
             .await?;
-        known.applied = Some(wanted);
+        self.applied = Some(wanted);
         Ok(())
-    }
-
-    pub(super) fn forget(&mut self, driver: &DockerDriver, id: &str) {
-        if let Some(known) = self.0.remove(id) {
-            driver
-                .agent
-                .problems
-                .resolve(Kind::Policy, &known.namespace.to_string_lossy());
-        }
     }
 }
 
-fn endpoints_in(driver: &DockerDriver, namespace: &Path) -> Result<Vec<Arc<Attachment>>, ApiError> {
-    let plane = driver.agent.plane()?;
+fn endpoints_in(agent: &Agent, namespace: &Path) -> Result<Vec<Arc<Attachment>>, ApiError> {
+    let plane = agent.plane()?;
     let directory = plane.shared.directory();
     Ok(directory.all_of_path(namespace).cloned().collect())
 }

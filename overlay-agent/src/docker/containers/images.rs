@@ -8,12 +8,14 @@ use overlay_docker::engine::{Engine, EngineError, ListedContainer};
 use overlay_model::chain;
 use tracing::{debug, warn};
 
-use super::policies::COMPOSE_CONFIGURATION;
 use crate::{
     agent::docker::{Records, records::ImageRecord},
     docker::labels::PREFIX,
     problems::Problem,
 };
+
+/// Images that Compose builds have the labels of their project and service, but not this one.
+pub(super) const COMPOSE_CONFIGURATION: &str = "com.docker.compose.config-hash";
 
 type Labels = BTreeMap<String, String>;
 
@@ -22,7 +24,7 @@ fn matters(label: &str) -> bool {
     label.starts_with(PREFIX) || label == COMPOSE_CONFIGURATION
 }
 
-pub(super) fn need_image(labels: &Labels) -> bool {
+fn need_image(labels: &Labels) -> bool {
     labels.keys().any(|label| matters(label))
 }
 
@@ -68,29 +70,27 @@ pub(super) fn problem(what: &str, error: &EngineError) -> Problem {
     )
 }
 
-/// Saves the labels of a container's image, if they matter.
-pub(super) async fn save(records: &Records, engine: &Engine, container: &ListedContainer) {
-    if need_image(&container.labels)
-        && let Err(error) = labels(records, engine, &container.image).await
-    {
-        debug!(container = container.id, %error, "could not inspect a container's image");
-    }
+/// The images of those containers whose labels matter.
+pub(super) fn of<'a>(
+    containers: impl IntoIterator<Item = &'a ListedContainer>,
+) -> BTreeSet<String> {
+    let labelled = containers.into_iter().filter(|it| need_image(&it.labels));
+    labelled.map(|it| it.image.clone()).collect()
 }
 
-/// The same for many, with one attempt for each image.
-pub(super) async fn save_all(records: &Records, engine: &Engine, containers: &[ListedContainer]) {
-    let mut tried = BTreeSet::new();
-    for container in containers {
-        if need_image(&container.labels) && tried.insert(&container.image) {
-            save(records, engine, container).await;
+/// Saves the labels of images, with one attempt for each.
+pub(super) async fn save(records: &Records, engine: &Engine, images: BTreeSet<String>) {
+    for image in images {
+        if let Err(error) = labels(records, engine, &image).await {
+            debug!(image, %error, "could not inspect a container's image");
         }
     }
 }
 
 /// Keeps only the labels of those images that these containers have.
 pub(super) fn forget_unused(records: &Records, containers: &[ListedContainer]) {
-    let labelled = containers.iter().filter(|it| need_image(&it.labels));
-    let used: BTreeSet<&str> = labelled.map(|it| digest(&it.image)).collect();
+    let used = of(containers);
+    let used: BTreeSet<&str> = used.iter().map(|it| digest(it)).collect();
     for unused in records
         .images
         .all()

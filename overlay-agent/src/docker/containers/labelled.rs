@@ -7,12 +7,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use overlay_docker::engine::{Container, ListedContainer};
+use overlay_docker::engine::{Container, ContainerId, ListedContainer};
 use overlay_model::{chain, policy};
 use tracing::{debug, warn};
 
 #[derive(Debug)]
-pub(in crate::docker) struct Labelled {
+pub(super) struct Labelled {
     /// It has an empty file for each such container that dockerd may restart, named by its identifier. Labels never change, and a
     /// missing file proves nothing, so these are not synced.
     without_lists: PathBuf,
@@ -21,15 +21,15 @@ pub(in crate::docker) struct Labelled {
 }
 
 impl Labelled {
-    pub(in crate::docker) fn new(data_dir: &Path) -> Self {
+    pub(super) fn new(data_dir: &Path) -> Self {
         Self {
             without_lists: data_dir.join("docker/without-rules"),
             marker: data_dir.join("docker/has-rules"),
         }
     }
 
-    pub(super) fn lacks_lists(&self, container: &str) -> bool {
-        self.without_lists.join(container).exists()
+    pub(super) fn lacks_lists(&self, container: &ContainerId) -> bool {
+        self.without_lists.join(container.as_str()).exists()
     }
 
     pub(super) fn all_lack_lists(&self) -> bool {
@@ -45,15 +45,15 @@ impl Labelled {
         }
     }
 
-    fn note_without_lists(&self, container: &str) {
+    fn note_without_lists(&self, container: &ContainerId) {
         let write = || {
             overlay_files::create_directory(&self.without_lists)?;
-            fs::write(self.without_lists.join(container), "")
+            fs::write(self.without_lists.join(container.as_str()), "")
         };
         if !self.lacks_lists(container)
             && let Err(error) = overlay_files::blocking(write)
         {
-            warn!(%error, container, "could not note that a container has no rules; after a restart of Docker, it will be closed until Docker's API answers");
+            warn!(%error, %container, "could not note that a container has no rules; after a restart of Docker, it will be closed until Docker's API answers");
         }
     }
 
@@ -99,18 +99,19 @@ mod tests {
     fn only_a_file_proves_that_a_container_has_no_rules() {
         let data = tempfile::tempdir().unwrap();
         let labelled = Labelled::new(data.path());
-        assert!(!labelled.lacks_lists("web"));
+        let [web, removed] = ["web", "removed"].map(ContainerId::new);
+        assert!(!labelled.lacks_lists(&web));
 
-        for container in ["web", "removed"] {
+        for container in [&web, &removed] {
             labelled.note_without_lists(container);
         }
         labelled.note_all(&[ListedContainer {
-            id: "web".to_owned(),
+            id: web.clone(),
             ..ListedContainer::default()
         }]);
 
         let next = Labelled::new(data.path());
-        assert!(next.lacks_lists("web"));
-        assert!(!next.lacks_lists("removed"));
+        assert!(next.lacks_lists(&web));
+        assert!(!next.lacks_lists(&removed));
     }
 }

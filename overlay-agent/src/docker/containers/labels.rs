@@ -17,8 +17,8 @@ use overlay_model::{
 
 use super::images;
 use crate::{
+    agent::Agent,
     docker::{
-        driver::DockerDriver,
         labels::{Labels, PUBLISH, SERVICE, option_of},
         service_steps::{Wanted, networks_of},
     },
@@ -29,7 +29,7 @@ use crate::{
 /// Returns what could not be done. A service is only defined `with_service`: containers with different labels would
 /// otherwise change it in turn.
 pub(super) async fn apply(
-    driver: &DockerDriver,
+    agent: &Agent,
     engine: &Engine,
     container: &Container,
     with_service: bool,
@@ -44,19 +44,19 @@ pub(super) async fn apply(
     if labels.is_empty() {
         return Vec::new();
     }
-    let mut problems = match images::labels(&driver.records, engine, &container.image).await {
+    let mut problems = match images::labels(&agent.docker.records, engine, &container.image).await {
         Ok(inherited) => remove_inherited(&mut labels, &inherited),
         Err(error) => return vec![images::problem("its labels are ignored", &error)],
     };
     if let Some(value) = labels.remove(SOURCE_CHECK_LABEL)
-        && let Err(error) = set_source_check(driver, &value, endpoints).await
+        && let Err(error) = set_source_check(agent, &value, endpoints).await
     {
         let failed = format!("could not apply the label {SOURCE_CHECK_LABEL}");
         problems.push(Problem::failed(&failed, error).outage());
     }
     if let Some(service) = container.labels.get(SERVICE) {
         let asked = Labels::read(&labels, PublishMode::Ingress);
-        problems.extend(define_service(driver, service, &asked, endpoints).await);
+        problems.extend(define_service(agent, service, &asked, endpoints).await);
         problems.extend(asked.problems);
         return problems;
     }
@@ -68,13 +68,19 @@ pub(super) async fn apply(
         ));
     }
     if let Some(ports) = asked.ports
-        && let Err(error) = publish(driver, container, ports, endpoints).await
+        && let Err(error) = publish(agent, container, ports, endpoints).await
     {
         problems
             .push(Problem::failed(&format!("could not apply the label {PUBLISH}"), error).outage());
     }
     problems.extend(asked.problems);
     problems
+}
+
+/// Whether a container's ports come from a label. Docker cannot revoke such ports.
+pub(in crate::docker) fn has_labelled_ports(container: &Container) -> bool {
+    let has = |label| container.labels.contains_key(label);
+    container.swarm_service.is_none() && container.ports.is_empty() && has(PUBLISH) && !has(SERVICE)
 }
 
 /// The author of an image must not be able to open ports.
@@ -94,7 +100,7 @@ fn remove_inherited(
 }
 
 async fn set_source_check(
-    driver: &DockerDriver,
+    agent: &Agent,
     value: &str,
     endpoints: &[Arc<Attachment>],
 ) -> Result<(), ApiError> {
@@ -102,7 +108,7 @@ async fn set_source_check(
         ApiError::bad_request(problem).with_help("correct the label; until then it has no effect")
     })?;
     for endpoint in endpoints {
-        driver
+        agent
             .amend(endpoint.id.clone(), Amendment::SourceCheck(check))
             .await?;
     }
@@ -110,7 +116,7 @@ async fn set_source_check(
 }
 
 async fn publish(
-    driver: &DockerDriver,
+    agent: &Agent,
     container: &Container,
     ports: Vec<PortSpec>,
     endpoints: &[Arc<Attachment>],
@@ -127,13 +133,8 @@ async fn publish(
         return Err(ApiError::conflict("the container also uses --publish")
             .with_help("move all ports into the label"));
     }
-    if container.ports.is_empty() {
-        driver
-            .namespaces
-            .note_labelled_ports(container.namespace.clone());
-    }
     publish_missing(
-        driver,
+        agent,
         ports.into_iter().map(Into::into).collect(),
         endpoints,
     )
@@ -142,7 +143,7 @@ async fn publish(
 
 /// Publishes a container's ports in each IP family that lacks them, on the first endpoint that leads outside in it.
 pub(super) async fn publish_missing(
-    driver: &DockerDriver,
+    agent: &Agent,
     ports: Vec<PortRequest>,
     endpoints: &[Arc<Attachment>],
 ) -> Result<(), ApiError> {
@@ -150,7 +151,7 @@ pub(super) async fn publish_missing(
         return Ok(());
     }
     let is_open = |endpoint: &&Arc<Attachment>| {
-        let network = driver.network(&endpoint.network);
+        let network = agent.network(&endpoint.network);
         network.is_ok_and(|network| !network.internal)
     };
     let open: Vec<_> = endpoints.iter().filter(is_open).collect();
@@ -170,7 +171,7 @@ pub(super) async fn publish_missing(
         families.extend(endpoint.addresses().map(|address| address.is_ipv4()));
         if families.len() > before {
             let publish = Amendment::Publish(ports.clone());
-            driver.amend(endpoint.id.clone(), publish).await?;
+            agent.amend(endpoint.id.clone(), publish).await?;
         }
     }
     Ok(())
@@ -178,7 +179,7 @@ pub(super) async fn publish_missing(
 
 /// Creates or changes the service. On a worker that fails, unless the service is as wanted already.
 async fn define_service(
-    driver: &DockerDriver,
+    agent: &Agent,
     name: &str,
     asked: &Labels,
     endpoints: &[Arc<Attachment>],
@@ -186,7 +187,7 @@ async fn define_service(
     if asked.ports.is_none() && !asked.need_service() {
         return Vec::new();
     }
-    let access = match driver.agent.access() {
+    let access = match agent.access() {
         Ok(access) => access,
         Err(error) => return vec![Problem::failed("could not apply its labels", error)],
     };
@@ -195,7 +196,7 @@ async fn define_service(
         let exists = view.service(name).is_some();
         let mut problems = Vec::new();
         for step in wanted(name, asked, endpoints, &view).steps(&view) {
-            let changed = if driver.agent.manager().is_ok() {
+            let changed = if agent.manager().is_ok() {
                 access.change(step.change.clone()).await.map(drop)
             } else {
                 Err(ApiError::conflict("only a manager can change services").with_help(

@@ -16,9 +16,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::interfaces;
 use crate::{
-    docker::driver::DockerDriver,
+    agent::Agent,
+    docker::endpoints::is_missing,
     host_network::is_our_name,
     owner::Amendment,
     problems::{Kind, Problem},
@@ -46,14 +46,14 @@ pub(in crate::docker) struct Move {
 
 /// Finishes every interface that Docker moves. Ends when no more can come.
 pub(in crate::docker) async fn configure(
-    driver: Arc<DockerDriver>,
+    agent: Arc<Agent>,
     mut moves: mpsc::UnboundedReceiver<Move>,
 ) {
     let mut waiting = JoinSet::new();
     loop {
         tokio::select! {
             one = moves.recv() => match one {
-                Some(one) => drop(waiting.spawn(configure_one(Arc::clone(&driver), one))),
+                Some(one) => drop(waiting.spawn(configure_one(Arc::clone(&agent), one))),
                 None => return,
             },
             Some(_) = waiting.join_next() => {}
@@ -62,14 +62,14 @@ pub(in crate::docker) async fn configure(
 }
 
 /// Does nothing if the interface has not arrived yet. [`configure`] reports failures.
-pub(in crate::docker) async fn finish_before_start(driver: &DockerDriver, id: &str) {
-    let Ok(plane) = driver.agent.plane() else {
+pub(in crate::docker) async fn finish_before_start(agent: &Agent, id: &str) {
+    let Ok(plane) = agent.plane() else {
         return;
     };
-    let endpoint = || plane.shared.directory().get(id).cloned();
+    let endpoint = || agent.endpoint(id);
     if let Some(waiting) = endpoint().filter(|it| it.cookie.is_none() && it.netns.exists()) {
         let moved = Amendment::Moved(waiting.netns.clone());
-        drop(driver.agent.amend(id.to_owned(), moved).await);
+        drop(agent.amend(id.to_owned(), moved).await);
     }
     let has_server = plane.shared.names.has_loopback.load(Ordering::Relaxed);
     let began = Instant::now();
@@ -82,23 +82,23 @@ pub(in crate::docker) async fn finish_before_start(driver: &DockerDriver, id: &s
 }
 
 /// Ends with success, or with the endpoint.
-async fn configure_one(driver: Arc<DockerDriver>, one: Move) {
-    let (began, problems, id) = (Instant::now(), &driver.agent.problems, &one.endpoint);
+async fn configure_one(agent: Arc<Agent>, one: Move) {
+    let (began, problems, id) = (Instant::now(), &agent.problems, &one.endpoint);
     let (mut expected, longest) = TIMES;
     if one.namespace.exists() {
         expected = TIME_WITH_NAMESPACE;
     }
-    while !interfaces::is_missing(&driver, id) {
+    while !is_missing(&agent, id) {
         let moved = if !one.namespace.exists() {
             Err(ApiError::not_found(
                 "its container has no network namespace",
             ))
-        } else if is_on_host(&driver, id) {
+        } else if is_on_host(&agent, id) {
             Err(ApiError::not_found(
                 "Docker has not moved it into its container",
             ))
         } else {
-            driver
+            agent
                 .amend(id.clone(), Amendment::Moved(one.namespace.clone()))
                 .await
         };
@@ -132,10 +132,8 @@ async fn configure_one(driver: Arc<DockerDriver>, one: Move) {
 }
 
 /// This is far cheaper than a look into the container, and a busy Docker takes hundreds of looks.
-fn is_on_host(driver: &DockerDriver, id: &str) -> bool {
-    let plane = driver.agent.plane().ok();
-    let endpoint = plane.and_then(|plane| plane.shared.directory().get(id).cloned());
-    endpoint.is_some_and(|it| {
+fn is_on_host(agent: &Agent, id: &str) -> bool {
+    agent.endpoint(id).is_some_and(|it| {
         is_our_name(&it.interface)
             && it.is_unmoved()
             && if_nametoindex(it.interface.as_str()).is_ok()

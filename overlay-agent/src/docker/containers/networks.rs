@@ -1,28 +1,16 @@
 //! The networks of a container, whatever their driver.
 
-use std::collections::BTreeMap;
-
 use ipnet::IpNet;
 use overlay_docker::{
-    engine::{ContainerEndpoint, Engine, EngineError, EngineNetwork},
+    engine::{ContainerEndpoint, Engine, EngineError},
     is_our_driver,
 };
 use overlay_model::{ForeignNetwork, SearchOrder};
-use parking_lot::Mutex;
 
-use crate::{
-    docker::{
-        driver::{DockerDriver, Scope},
-        networks::search_rank,
-    },
-    host_network::foreign::OtherNetworks,
-};
+use crate::{agent::Agent, docker::networks::search_rank, host_network::foreign::OtherNetworks};
 
 /// Docker's resolver has no names on its default bridge.
 const DEFAULT_BRIDGE: &str = "bridge";
-
-/// How many networks are remembered, including removed ones.
-const MAX_INSPECTED: usize = 4096;
 
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct Networks {
@@ -42,7 +30,7 @@ enum Searched {
 
 impl Networks {
     pub(super) async fn of(
-        driver: &DockerDriver,
+        agent: &Agent,
         engine: &Engine,
         endpoints: &[ContainerEndpoint],
     ) -> Result<Self, EngineError> {
@@ -53,13 +41,13 @@ impl Networks {
                 search_rank(is_of_swarm, endpoint.priority, is_internal, name)
             };
             networks.has_priorities |= endpoint.priority != 0;
-            if let Some(record) = driver.records.networks.get(id) {
-                let is_of_swarm = matches!(driver.scope, Scope::Swarm(_));
+            if let Some(record) = agent.docker.records.networks.get(id) {
+                let is_of_swarm = agent.serves_docker_swarm();
                 let ours = Searched::Ours(id.clone());
                 ranked.push((rank(is_of_swarm, record.is_internal), ours));
                 continue;
             }
-            let Some(found) = inspect(driver, engine, endpoint).await? else {
+            let Some(found) = agent.docker.inventory.network_of(engine, endpoint).await? else {
                 continue;
             };
             let rank = rank(found.is_of_swarm, found.is_internal);
@@ -115,34 +103,4 @@ impl Networks {
             foreign,
         }
     }
-}
-
-/// Networks of containers for which this driver has no record, by Docker's identifier. What is read of them never changes,
-/// so Docker is asked only once.
-#[derive(Debug, Default)]
-pub(in crate::docker) struct Inspected(Mutex<BTreeMap<String, EngineNetwork>>);
-
-async fn inspect(
-    driver: &DockerDriver,
-    engine: &Engine,
-    endpoint: &ContainerEndpoint,
-) -> Result<Option<EngineNetwork>, EngineError> {
-    let id = &endpoint.network;
-    // Before its first start, a container may only have the name.
-    if id.is_empty() {
-        return engine.network(&endpoint.network_name).await;
-    }
-    if let Some(known) = driver.inspected.0.lock().get(id) {
-        return Ok(Some(known.clone()));
-    }
-    let found = engine.network(id).await?;
-    // Docker's swarm allocates the subnets later.
-    if let Some(found) = found.as_ref().filter(|it| !it.subnets.is_empty()) {
-        let mut known = driver.inspected.0.lock();
-        if known.len() >= MAX_INSPECTED {
-            known.clear();
-        }
-        known.insert(id.clone(), found.clone());
-    }
-    Ok(found)
 }

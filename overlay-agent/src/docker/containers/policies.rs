@@ -3,19 +3,24 @@
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use overlay_docker::engine::{Container, Engine, EngineError, ListedContainer};
+use overlay_docker::engine::{
+    Container, ContainerId, ContainerState, Engine, EngineError, ListedContainer,
+};
 use overlay_model::{
-    ClusterView, Vni, is_name,
+    ClusterView, ServiceId, Vni, is_name,
     policy::{self, Direction, EndpointPolicy, Origin, Rules},
 };
 use tokio::time::timeout;
 
-use super::{images, service};
+use super::{
+    images::{self, COMPOSE_CONFIGURATION},
+    labelled::Labelled,
+};
 use crate::{
+    agent::Agent,
     docker::{
-        driver::DockerDriver,
         labels::{self, misspelt},
-        service_id,
+        translation::service_id,
     },
     problems::Problem,
 };
@@ -23,8 +28,6 @@ use crate::{
 /// The labels by which Compose knows a container.
 const PROJECT: &str = "com.docker.compose.project";
 const SERVICE: &str = "com.docker.compose.service";
-/// Images that Compose builds have the other two, but not this one.
-pub(super) const COMPOSE_CONFIGURATION: &str = "com.docker.compose.config-hash";
 
 /// How long a start waits for Docker's lists while its API is known to answer, and otherwise. Docker restarts its
 /// containers before it serves the API.
@@ -32,36 +35,40 @@ const TIMEOUTS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_m
 
 /// The policy of a new endpoint in a container's namespace, until its labels are read. `id` is that of the container, if it is known.
 pub(in crate::docker) async fn pending(
-    driver: &DockerDriver,
+    agent: &Agent,
     namespace: &Path,
-    id: Option<&str>,
+    id: Option<&ContainerId>,
 ) -> EndpointPolicy {
-    let is_connected = driver.connection.engine().is_some();
+    let is_connected = agent.docker.client.connected().is_some();
     let limit = if is_connected { TIMEOUTS.0 } else { TIMEOUTS.1 };
-    let candidates = timeout(limit, candidates(driver, namespace, id)).await;
-    let Some(view) = driver.view() else {
+    let candidates = timeout(limit, candidates(agent, namespace, id)).await;
+    let Some(view) = agent.view() else {
         return EndpointPolicy::pending(true);
     };
     if let Ok(Ok(candidates)) = candidates {
         return EndpointPolicy::pending(candidates.iter().any(|it| can_have_rules(it, &view)));
     }
+    let labelled = Labelled::new(&agent.settings.data_dir);
     let lacks_lists = match id {
-        Some(id) => driver.labelled.lacks_lists(id),
-        None => !is_connected && driver.labelled.all_lack_lists(),
+        Some(id) => labelled.lacks_lists(id),
+        None => !is_connected && labelled.all_lack_lists(),
     };
     EndpointPolicy::pending(!lacks_lists || view.has_policies())
 }
 
 /// The container in a namespace; or else those with labels of rules or services that may be the one.
 async fn candidates(
-    driver: &DockerDriver,
+    agent: &Agent,
     namespace: &Path,
-    id: Option<&str>,
+    id: Option<&ContainerId>,
 ) -> Result<Vec<ListedContainer>, EngineError> {
-    let engine = driver.engine().await?;
+    let engine = agent.docker.client.engine().await?;
     // A running one may only share the namespace.
     if let Some(id) = id
-        && let Some(listed) = engine.listed(id).await?.filter(|it| it.state != "running")
+        && let Some(listed) = engine
+            .listed(id)
+            .await?
+            .filter(|it| it.state != ContainerState::Running)
     {
         return Ok(vec![listed]);
     }
@@ -70,16 +77,29 @@ async fn candidates(
     let mut all =
         <[_; 4]>::from(tokio::try_join!(from, to, named, engine.task_containers())?).concat();
     if all.iter().any(|it| policy::is_in_labels(&it.labels)) {
-        driver.labelled.mark(true);
+        Labelled::new(&agent.settings.data_dir).mark(true);
     }
-    all.retain(|it| match it.state.as_str() {
+    let inventory = &agent.docker.inventory;
+    all.retain(|it| match it.state {
         // It may be joining another network.
-        "running" => (driver.namespaces.of_running(&it.id)).is_none_or(|known| known == namespace),
+        ContainerState::Running => inventory
+            .namespace_of(&it.id)
+            .is_none_or(|known| known == namespace),
         // Docker Swarm starts no container twice.
-        "exited" | "dead" | "removing" => it.swarm_service.is_none(),
-        _ => true,
+        ContainerState::Ended => it.swarm_service.is_none(),
+        ContainerState::Created | ContainerState::Restarting | ContainerState::Unknown => true,
     });
     Ok(all)
+}
+
+/// The service of which a container is a task. No label takes a task of Docker Swarm from its service, and from its rules.
+pub(super) fn service(
+    swarm_service: Option<&str>,
+    labels: &BTreeMap<String, String>,
+    view: &ClusterView,
+) -> Option<ServiceId> {
+    let by_name = || Some(view.service(labels.get(labels::SERVICE)?)?.id);
+    swarm_service.map(service_id).or_else(by_name)
 }
 
 fn can_have_rules(container: &ListedContainer, view: &ClusterView) -> bool {
@@ -93,7 +113,7 @@ fn can_have_rules(container: &ListedContainer, view: &ClusterView) -> bool {
 
 /// What a container's own labels say.
 pub(super) async fn read(
-    driver: &DockerDriver,
+    agent: &Agent,
     engine: &Engine,
     labels: &BTreeMap<String, String>,
     image: &str,
@@ -109,7 +129,7 @@ pub(super) async fn read(
     if !policy::is_in_labels(labels) && !labels.contains_key(COMPOSE_CONFIGURATION) {
         return Ok((policy, problems));
     }
-    let inherited = match images::labels(&driver.records, engine, image).await {
+    let inherited = match images::labels(&agent.docker.records, engine, image).await {
         Ok(inherited) => inherited,
         // It only loses the names of its project.
         Err(error) if error.is_not_found() && !policy::is_in_labels(labels) => labels.clone(),

@@ -12,15 +12,15 @@ use std::{
 };
 
 use overlay_api::ApiError;
-use overlay_docker::engine::{Engine, ListedContainer};
+use overlay_docker::engine::{ContainerId, ContainerState, Engine, ListedContainer};
 use overlay_model::{ClusterView, TaskState, Vni, policy::EndpointPolicy};
 use tokio::{task::spawn_blocking, time::timeout};
 
-use super::{networks::Networks, policies, service};
-use crate::{
-    docker::{driver::DockerDriver, labels::SERVICE},
-    owner::Amendment,
+use super::{
+    networks::Networks,
+    policies::{self, service},
 };
+use crate::{agent::Agent, docker::labels::SERVICE, owner::Amendment};
 
 /// How long a start waits for Docker's answers. An overloaded Docker takes seconds for each, and without them the container
 /// would search its networks in the wrong order at first.
@@ -43,7 +43,7 @@ pub(in crate::docker) struct Starting {
 }
 
 /// The identifier of the container whose first process waits in a namespace.
-pub(in crate::docker) async fn identify(namespace: &Path) -> Option<String> {
+pub(in crate::docker) async fn identify(namespace: &Path) -> Option<ContainerId> {
     let namespace = namespace.to_owned();
     spawn_blocking(move || container_in(&namespace))
         .await
@@ -52,26 +52,23 @@ pub(in crate::docker) async fn identify(namespace: &Path) -> Option<String> {
 
 impl Starting {
     /// `None` unless Docker says in time that the container is being started.
-    pub(in crate::docker) async fn find(driver: &DockerDriver, id: &str, vni: Vni) -> Option<Self> {
-        let engine = driver.connection.engine()?;
-        timeout(TIMEOUT, Self::read(driver, &engine, id, vni))
+    pub(in crate::docker) async fn find(agent: &Agent, id: &ContainerId, vni: Vni) -> Option<Self> {
+        let engine = agent.docker.client.connected()?;
+        timeout(TIMEOUT, Self::read(agent, &engine, id, vni))
             .await
             .ok()?
     }
 
-    async fn read(driver: &DockerDriver, engine: &Engine, id: &str, vni: Vni) -> Option<Self> {
+    async fn read(agent: &Agent, engine: &Engine, id: &ContainerId, vni: Vni) -> Option<Self> {
         let listed = engine.listed(id).await.ok()??;
         // A running one is joining another network, and may share its namespace.
-        if ["running", "paused"].contains(&listed.state.as_str()) {
+        if listed.state == ContainerState::Running {
             return None;
         }
-        let policy = policy(driver, engine, &listed, vni).await;
-        let networks = Networks::of(driver, engine, &listed.endpoints).await.ok()?;
-        // The names of legacy links have a second slash.
-        let mut names = listed.names.iter().map(|name| name.trim_start_matches('/'));
-        let name = names.find(|name| !name.contains('/'))?.to_owned();
+        let policy = policy(agent, engine, &listed, vni).await;
+        let networks = Networks::of(agent, engine, &listed.endpoints).await.ok()?;
         Some(Self {
-            name,
+            name: listed.name,
             policy,
             networks,
         })
@@ -85,18 +82,18 @@ impl Starting {
     /// `network` is Docker's identifier.
     pub(in crate::docker) async fn apply(
         self,
-        driver: &DockerDriver,
+        agent: &Agent,
         network: &str,
         endpoint: &str,
     ) -> Result<(), ApiError> {
-        let amend = |amendment| driver.agent.amend(endpoint.to_owned(), amendment);
+        let amend = |amendment| agent.amend(endpoint.to_owned(), amendment);
         amend(Amendment::SearchOrder(self.networks.search_order(network))).await?;
         let Some(policy) = self.policy else {
             return Ok(());
         };
         let (name, aliases) = (self.name, Vec::new());
         amend(Amendment::Names { name, aliases }).await?;
-        if let (Some(service), Some(swarm)) = (&policy.service, &driver.agent.plane()?.swarm) {
+        if let (Some(service), Some(swarm)) = (&policy.service, &agent.plane()?.swarm) {
             swarm.report(endpoint.to_owned(), TaskState::Starting);
             amend(Amendment::Task(Some(service.id))).await?;
         }
@@ -105,16 +102,16 @@ impl Starting {
 }
 
 async fn policy(
-    driver: &DockerDriver,
+    agent: &Agent,
     engine: &Engine,
     listed: &ListedContainer,
     vni: Vni,
 ) -> Option<EndpointPolicy> {
     let (labels, of_swarm) = (&listed.labels, listed.swarm_service.as_deref());
-    let read = policies::read(driver, engine, labels, &listed.image, of_swarm.is_some()).await;
+    let read = policies::read(agent, engine, labels, &listed.image, of_swarm.is_some()).await;
     let (mut policy, _) = read.ok()?;
     if of_swarm.is_some() || labels.contains_key(SERVICE) {
-        let mut views = driver.agent.access().ok()?.view.clone();
+        let mut views = agent.access().ok()?.view.clone();
         if of_swarm.is_some() {
             let is_known = |view: &Arc<ClusterView>| {
                 let known = service(of_swarm, labels, view).and_then(|id| view.services.get(&id));
@@ -131,7 +128,7 @@ async fn policy(
 }
 
 /// The identifier of the container that has a process in a network namespace.
-fn container_in(namespace: &Path) -> Option<String> {
+fn container_in(namespace: &Path) -> Option<ContainerId> {
     let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
     let wanted = identity(namespace)?;
     // The agent's own threads enter namespaces, too.
@@ -141,7 +138,7 @@ fn container_in(namespace: &Path) -> Option<String> {
         let cgroups = fs::read_to_string(process.join("cgroup")).ok()?;
         container_of(&cgroups)
             .filter(|_| cgroups != own)
-            .map(str::to_owned)
+            .map(ContainerId::new)
     })
 }
 

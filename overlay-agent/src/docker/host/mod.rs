@@ -17,12 +17,14 @@ use tracing::{info, warn};
 
 use self::plan::{Plan, plan};
 use super::{
-    driver::DockerDriver,
-    networks::{Networks, adoption},
-    waiting::ClusterChanges,
+    changes::ClusterChanges,
+    networks::{Links, Networks, adoption},
 };
 use crate::{
-    agent::docker::records::{NetworkRecord, write_plugin_marker},
+    agent::{
+        Agent,
+        docker::records::{NetworkRecord, write_plugin_marker},
+    },
     problems::Problem,
 };
 
@@ -32,11 +34,8 @@ pub(super) const TIMEOUTS: [Duration; 2] = [Duration::from_mins(1), Duration::fr
 /// This file is in the run directory while the package is being removed. Its script takes the networks out of Docker.
 const REMOVING: &str = "removing";
 
-pub(super) async fn create_network(
-    driver: &DockerDriver,
-    call: &CreateNetwork,
-) -> Result<(), ApiError> {
-    driver.plane().await?;
+/// Fails if Docker may not create a network.
+pub(super) fn admit(call: &CreateNetwork) -> Result<(), ApiError> {
     if call
         .ranges()
         .any(|range| range.address_space != ADDRESS_SPACE)
@@ -46,16 +45,16 @@ pub(super) async fn create_network(
         )
         .with_help("add `--ipam-driver overlay-ebpf`"));
     }
-    driver.save_network(call)
+    Ok(())
 }
 
 /// Removes a network from the cluster if it was created for this one of Docker's.
-pub(super) async fn delete_network(driver: &DockerDriver, record: NetworkRecord) {
+pub(super) async fn delete_network(agent: &Agent, record: NetworkRecord) {
     let Some(name) = record.network.filter(|_| record.is_origin) else {
         return;
     };
     // It comes back in Docker if the cluster keeps it.
-    let removed = async { driver.agent.remove_unused(&driver.network(&name)?).await };
+    let removed = async { agent.remove_unused(&agent.network(&name)?).await };
     match removed.await {
         Ok(()) => info!(
             network = name,
@@ -66,10 +65,10 @@ pub(super) async fn delete_network(driver: &DockerDriver, record: NetworkRecord)
 }
 
 /// Keeps the networks of both sides in sync.
-pub(super) async fn compare(driver: &DockerDriver, engine: &Engine) -> Infallible {
-    restart_for_plugin(driver, engine).await;
-    let mut networks = Networks::new(driver, engine);
-    let mut cluster = ClusterChanges::new(&driver.agent);
+pub(super) async fn compare(agent: &Agent, engine: &Engine, links: &Links) -> Infallible {
+    restart_for_plugin(agent, engine).await;
+    let mut networks = Networks::new(agent, engine, links);
+    let mut cluster = ClusterChanges::new(agent);
     loop {
         if let Some(known) = networks.begin() {
             let outcome = compare_once(&mut networks).await;
@@ -84,8 +83,8 @@ pub(super) async fn compare(driver: &DockerDriver, engine: &Engine) -> Infallibl
 
 /// Docker still has the plugin if the data directory was lost, and has been told the scope of its swarm. The agent then ends, and
 /// systemd starts it in that scope.
-async fn restart_for_plugin(driver: &DockerDriver, engine: &Engine) {
-    let settings = &driver.agent.settings;
+async fn restart_for_plugin(agent: &Agent, engine: &Engine) {
+    let settings = &agent.settings;
     // The next agent finds the link, too, so this works on a full disk.
     if !link::leads_to(&settings.docker.driver).unwrap_or(false) {
         let plugin = format!("{DRIVER}:latest");
@@ -100,13 +99,13 @@ async fn restart_for_plugin(driver: &DockerDriver, engine: &Engine) {
         }
     }
     info!("Docker has the plugin for its swarm; restarting as its driver");
-    driver.agent.cancel.cancel();
+    agent.cancel.cancel();
 }
 
 async fn compare_once(networks: &mut Networks<'_>) -> Result<(), EngineError> {
     let listed = networks.list().await?;
     for found in &listed.ours {
-        let record = networks.driver.records.networks.get(&found.id);
+        let record = networks.agent.docker.records.networks.get(&found.id);
         if let Some(record) = &record
             && let Some(name) = &record.network
         {
@@ -128,14 +127,14 @@ async fn change_docker(
     networks: &mut Networks<'_>,
     present: &[EngineNetwork],
 ) -> Result<(), EngineError> {
-    let mut known = networks.driver.networks();
+    let mut known = networks.agent.networks();
     let is_of_docker = |known: &ClusterNetwork| known.docker_network().is_some();
     // In Docker Swarm, a local copy would take the name of the original.
     if known.iter().any(is_of_docker) && !networks.engine.local_node().await?.is_inactive {
         known.retain(|known| !is_of_docker(known));
     }
     let Plan { mut create, remove } = plan(&known, present);
-    let removing = networks.driver.agent.settings.run_dir.join(REMOVING);
+    let removing = networks.agent.settings.run_dir.join(REMOVING);
     if !create.is_empty() && removing.exists() {
         create.clear();
         networks.retry(Problem::new(

@@ -13,7 +13,7 @@ use overlay_model::{ClusterNetwork, policy::Direction, spelling, subnet::overlap
 
 use crate::{
     agent::{docker::records::NetworkRecord, read_options},
-    docker::ORIGIN,
+    docker::translation::ORIGIN,
     problems::Problem,
 };
 

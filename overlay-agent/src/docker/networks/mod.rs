@@ -1,7 +1,7 @@
 //! Which network of the cluster each of Docker's stands for. Both scopes build on this.
 
 pub(super) mod adoption;
-mod announcements;
+mod links;
 
 use std::{cmp::Reverse, future::pending, time::Duration};
 
@@ -15,13 +15,10 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use self::adoption::conflict;
-pub(super) use self::announcements::Announcements;
-use super::{
-    driver::{DockerDriver, driver_error},
-    unreadable,
-};
+pub(super) use self::links::Links;
+use super::translation::{driver_error, unreadable};
 use crate::{
-    agent::docker::records::NetworkRecord,
+    agent::{Agent, docker::records::NetworkRecord},
     problems::{Kind, Problem},
 };
 
@@ -50,7 +47,8 @@ pub(super) fn search_rank(
 
 /// The state of the comparison of networks.
 pub(super) struct Networks<'a> {
-    pub(super) driver: &'a DockerDriver,
+    pub(super) agent: &'a Agent,
+    pub(super) links: &'a Links,
     pub(super) engine: &'a Engine,
     /// The cluster's networks at the last comparison.
     compared: Option<Vec<ClusterNetwork>>,
@@ -68,9 +66,10 @@ pub(super) struct Listed {
 }
 
 impl<'a> Networks<'a> {
-    pub(super) fn new(driver: &'a DockerDriver, engine: &'a Engine) -> Self {
+    pub(super) fn new(agent: &'a Agent, engine: &'a Engine, links: &'a Links) -> Self {
         Self {
-            driver,
+            agent,
+            links,
             engine,
             compared: None,
             next: None,
@@ -92,7 +91,7 @@ impl<'a> Networks<'a> {
             }
         };
         tokio::select! {
-            () = self.driver.announcements.notified() => {}
+            () = self.links.announced.notified() => {}
             () = due => {}
         }
         self.next = None;
@@ -106,10 +105,10 @@ impl<'a> Networks<'a> {
 
     /// The cluster's networks, if a comparison is due. They are read first, so that none is newer than Docker's list.
     pub(super) fn begin(&mut self) -> Option<Vec<ClusterNetwork>> {
-        if self.driver.agent.plane().is_err() && self.driver.agent.is_resuming() {
+        if self.agent.plane().is_err() && self.agent.is_resuming() {
             return None;
         }
-        let networks = self.driver.networks();
+        let networks = self.agent.networks();
         if self.compared.as_ref() == Some(&networks) {
             return None;
         }
@@ -127,11 +126,11 @@ impl<'a> Networks<'a> {
             let error = ApiError::internal(&error);
             self.retry(Problem::failed("could not sync Docker's networks", error));
         }
-        if !self.driver.records.conflicts.borrow().is_empty() {
+        if !self.links.conflicts.borrow().is_empty() {
             self.compare_again(RETRY_INTERVAL);
         }
         let problems = std::mem::take(&mut self.problems);
-        self.driver.agent.problems.set(Kind::Network, problems);
+        self.agent.problems.set(Kind::Network, problems);
         self.compared = Some(networks);
     }
 
@@ -145,16 +144,16 @@ impl<'a> Networks<'a> {
         let asked = Instant::now();
         let all = self.engine.networks().await?;
         self.problems.extend(unreadable("network", &all));
-        let records = &self.driver.records;
+        let records = &self.agent.docker.records;
         let mut ours = all.objects.clone();
         ours.retain(|found| {
             is_our_driver(&found.driver) || records.networks.get(&found.id).is_some()
         });
         let is_listed = |id: &String| ours.iter().any(|found| found.id == *id);
-        records.conflicts.send_if_modified(|conflicts| {
+        self.links.conflicts.send_if_modified(|conflicts| {
             let count = conflicts.len();
             for (id, _) in conflicts.extract_if(.., |id, _| !is_listed(id)) {
-                self.driver.agent.problems.resolve(Kind::Network, &id);
+                self.agent.problems.resolve(Kind::Network, &id);
             }
             conflicts.len() < count
         });
@@ -162,7 +161,7 @@ impl<'a> Networks<'a> {
             if is_listed(&id) || all.may_hide(&id) {
                 continue;
             }
-            if self.driver.announcements.are_listed_at(asked) {
+            if self.links.are_listed_at(asked) {
                 debug!(id, "Docker removed a network without calling the driver");
                 drop(records.networks.take(&id));
             } else if record.network.is_none() {
@@ -180,7 +179,7 @@ impl<'a> Networks<'a> {
             options: request.options.clone(),
             ..record.clone()
         };
-        if self.driver.network(&name).is_err()
+        if self.agent.network(&name).is_err()
             && let Some(mistake) = adoption::mistake(request.clone())
         {
             return self.set_conflict(id, &name, Some(mistake));
@@ -195,14 +194,20 @@ impl<'a> Networks<'a> {
             }
             Err(error) => return self.set_conflict(id, &name, Some(error)),
         };
-        let known = self.driver.network(&name).ok().filter(|_| !is_origin);
+        let known = self.agent.network(&name).ok().filter(|_| !is_origin);
         let mut reason = known.and_then(|known| conflict(&wanted, &known));
         if reason.is_none() {
             // The driver may have saved a record meanwhile. Only that has this dockerd's defaults.
             let link = |record: &mut NetworkRecord| {
                 (record.network, record.is_origin) = (Some(name.clone()), is_origin);
             };
-            match self.driver.records.networks.update_or(id, record, link) {
+            match self
+                .agent
+                .docker
+                .records
+                .networks
+                .update_or(id, record, link)
+            {
                 Ok(()) => info!(
                     network = name,
                     "linked a Docker network to the cluster network of the same name"
@@ -212,23 +217,20 @@ impl<'a> Networks<'a> {
         }
         let is_linked = reason.is_none();
         self.set_conflict(id, &name, reason.map(ApiError::conflict));
-        self.driver
-            .records
-            .conflicts
-            .send_if_modified(|_| is_linked);
+        self.links.conflicts.send_if_modified(|_| is_linked);
     }
 
     /// Returns whether the network had to be created.
     async fn create_missing(&self, mut request: NetworkCreate) -> Result<bool, ApiError> {
         let name = request.name.clone();
-        if self.driver.network(&name).is_ok() {
+        if self.agent.network(&name).is_ok() {
             return Ok(false);
         }
-        if self.driver.agent.manager().is_err() {
+        if self.agent.manager().is_err() {
             let is_allowed = |name: &str| name.starts_with(ClusterNetwork::COMPOSE_LABELS);
             request.labels.retain(|name, _| is_allowed(name));
         }
-        match self.driver.agent.create_network(request).await {
+        match self.agent.create_network(request).await {
             // Another host was faster.
             Err(error)
                 if error.kind == ErrorKind::Conflict && self.wait_for_network(&name).await =>
@@ -246,7 +248,7 @@ impl<'a> Networks<'a> {
             return;
         }
         let id = &found.id;
-        let known = self.driver.network(name).ok();
+        let known = self.agent.network(name).ok();
         let conflict = known.and_then(|known| conflict(record, &known));
         if record.is_origin && conflict.is_some() {
             // Otherwise `docker network rm` would remove that other network.
@@ -254,7 +256,7 @@ impl<'a> Networks<'a> {
                 is_origin: false,
                 ..record.clone()
             };
-            if let Err(error) = self.driver.records.networks.put(id, orphan) {
+            if let Err(error) = self.agent.docker.records.networks.put(id, orphan) {
                 warn!(
                     error = chain(&error),
                     network = name,
@@ -274,11 +276,8 @@ impl<'a> Networks<'a> {
             Problem::new(error, remedy).outage()
         });
         let reason = refusal.map(|it| driver_error(it).0);
-        self.driver
-            .agent
-            .problems
-            .report(Kind::Network, id, problem);
-        self.driver.records.conflicts.send_if_modified(|conflicts| {
+        self.agent.problems.report(Kind::Network, id, problem);
+        self.links.conflicts.send_if_modified(|conflicts| {
             let Some(reason) = reason else {
                 return conflicts.remove(id).is_some();
             };
@@ -291,7 +290,7 @@ impl<'a> Networks<'a> {
     /// Whether this node hears soon of a network that another one has made.
     async fn wait_for_network(&self, name: &str) -> bool {
         for _ in 0..50 {
-            if self.driver.network(name).is_ok() {
+            if self.agent.network(name).is_ok() {
                 return true;
             }
             sleep(POLL_INTERVAL).await;

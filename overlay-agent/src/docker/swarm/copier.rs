@@ -8,7 +8,7 @@ use overlay_docker::engine::{Engine, EngineNode};
 use overlay_model::{ClusterView, NodeId, Role};
 use tokio::time::Instant;
 
-use crate::{docker::driver::DockerDriver, status::nodes};
+use crate::{agent::Agent, status::nodes};
 
 /// Time between two lists of Docker's managers, and between two looks of a manager that does not copy.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -38,9 +38,9 @@ impl Copier {
     }
 
     /// [`Turn::Copy`] also where nobody is chosen: on workers, and in a swarm that does not follow Docker's.
-    pub(super) async fn turn(&mut self, driver: &DockerDriver, engine: &Engine) -> Turn {
-        let access = driver.agent.manager().ok();
-        let Some(access) = access.filter(|_| driver.standing.is_manager()) else {
+    pub(super) async fn turn(&mut self, agent: &Agent, engine: &Engine) -> Turn {
+        let access = agent.manager().ok();
+        let Some(access) = access.filter(|_| agent.docker.progress.is_manager()) else {
             return Turn::Copy;
         };
         self.managers.take_if(|(_, at)| at.elapsed() >= INTERVAL);

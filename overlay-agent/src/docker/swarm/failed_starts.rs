@@ -16,6 +16,8 @@ use overlay_model::chain;
 use tokio::time::timeout;
 use tracing::debug;
 
+use crate::agent::docker::inventory::inspect;
+
 /// A failed start takes a tenth of a second, and some seconds on a busy host.
 const LIMIT: Duration = Duration::from_secs(5);
 
@@ -40,7 +42,7 @@ async fn inspect_tasks(engine: &Engine, network: &str) -> Result<(), EngineError
     if tasks.len() > 1 {
         for _ in 0..2 {
             // A container that is gone needs no waiting either.
-            join_all(tasks.iter().map(|task| engine.container(&task.id))).await;
+            join_all(tasks.iter().map(|task| inspect(engine, task.id.as_str()))).await;
         }
     }
     Ok(())

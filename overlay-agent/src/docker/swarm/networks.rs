@@ -24,11 +24,10 @@ use super::{
     replacement::{is_replaced, overlaps, predecessors},
 };
 use crate::{
-    agent::docker::records::NetworkRecord,
+    agent::{Agent, docker::records::NetworkRecord},
     docker::{
-        driver::DockerDriver,
         host_binding,
-        networks::{Listed, Networks, RETRY_INTERVAL, adoption},
+        networks::{Links, Listed, Networks, RETRY_INTERVAL, adoption},
     },
     problems::Problem,
     status::nodes,
@@ -71,9 +70,9 @@ pub(super) struct SwarmNetworks<'a> {
 }
 
 impl<'a> SwarmNetworks<'a> {
-    pub(super) fn new(driver: &'a DockerDriver, engine: &'a Engine) -> Self {
+    pub(super) fn new(agent: &'a Agent, engine: &'a Engine, links: &'a Links) -> Self {
         Self {
-            common: Networks::new(driver, engine),
+            common: Networks::new(agent, engine, links),
             counterparts: BTreeMap::new(),
             listed: Arc::default(),
             ingress: Ingress::Unknown,
@@ -94,7 +93,7 @@ impl<'a> SwarmNetworks<'a> {
     }
 
     fn is_copying(&self) -> bool {
-        self.may_change && self.common.driver.agent.manager().is_ok()
+        self.may_change && self.common.agent.manager().is_ok()
     }
 
     /// Compares both sides, if that is due.
@@ -118,7 +117,7 @@ impl<'a> SwarmNetworks<'a> {
 
     async fn compare(&mut self, networks: &[ClusterNetwork]) -> Result<(), EngineError> {
         let Listed { all, mut ours } = self.common.list().await?;
-        if let Err(error) = host_binding::note(&self.common.driver.records, &all.objects) {
+        if let Err(error) = host_binding::note(&self.common.agent.docker.records, &all.objects) {
             let error = ApiError::internal(&error);
             self.common.retry(Problem::failed(
                 "could not save the options of docker_gwbridge",
@@ -130,7 +129,7 @@ impl<'a> SwarmNetworks<'a> {
         if self.ingress == Ingress::Unknown {
             self.common.compare_again(RETRY_INTERVAL);
         }
-        if let Ok(access) = self.common.driver.agent.access() {
+        if let Ok(access) = self.common.agent.access() {
             let problem = self.ingress.problem(&access.view.borrow());
             self.common.problems.extend(problem);
         }
@@ -181,7 +180,7 @@ impl<'a> SwarmNetworks<'a> {
 
     /// A record that the driver has saved, or else one from Docker's list.
     fn record(&self, found: &EngineNetwork) -> NetworkRecord {
-        let record = self.common.driver.records.networks.get(&found.id);
+        let record = self.common.agent.docker.records.networks.get(&found.id);
         record.unwrap_or_else(|| adoption::record(found))
     }
 
@@ -197,7 +196,7 @@ impl<'a> SwarmNetworks<'a> {
     }
 
     fn note_subnets(&mut self, found: &EngineNetwork) {
-        let records = &self.common.driver.records.networks;
+        let records = &self.common.agent.docker.records.networks;
         let with_subnets =
             |saved: &NetworkRecord| adoption::with_listed_subnets(saved.clone(), found);
         if records
@@ -213,11 +212,11 @@ impl<'a> SwarmNetworks<'a> {
 
     /// Removes the cluster's copy of a network if it differs from Docker's, and nobody uses it. [`Self::adopt`] creates the next.
     async fn remove_outdated(&mut self, found: &EngineNetwork) {
-        let (driver, wanted) = (self.common.driver, self.record_with_default(found));
+        let (agent, wanted) = (self.common.agent, self.record_with_default(found));
         let is_copy = |known: &ClusterNetwork| {
             known.docker_network().is_some() && wanted.network.iter().all(|it| *it == found.name)
         };
-        let Some(known) = driver.network(&found.name).ok().filter(is_copy) else {
+        let Some(known) = agent.network(&found.name).ok().filter(is_copy) else {
             return;
         };
         let Some(difference) = adoption::difference(&wanted, &known) else {
@@ -228,7 +227,7 @@ impl<'a> SwarmNetworks<'a> {
             return self.common.compare_again(GONE_AFTER);
         }
         let name = &known.network.name;
-        match outdated::remove(&driver.agent, &known).await {
+        match outdated::remove(agent, &known).await {
             Ok(()) => {
                 info!(
                     network = name,
@@ -248,11 +247,11 @@ impl<'a> SwarmNetworks<'a> {
 
     /// The cluster gets a network again if it has lost it.
     async fn adopt(&mut self, found: &EngineNetwork) -> Result<(), EngineError> {
-        let driver = self.common.driver;
-        let record = driver.records.networks.get(&found.id);
+        let agent = self.common.agent;
+        let record = agent.docker.records.networks.get(&found.id);
         if let Some(record) = &record
             && let Some(name) = &record.network
-            && let Ok(known) = driver.network(name)
+            && let Ok(known) = agent.network(name)
         {
             let surprises = adoption::surprises(record, found, &known);
             self.common.problems.extend(surprises);
@@ -261,42 +260,37 @@ impl<'a> SwarmNetworks<'a> {
         }
         let record = self.record(found);
         let mut request = adoption::request_of_swarm(&record, found);
-        if driver.network(&request.name).is_err() {
+        if agent.network(&request.name).is_err() {
             request = adoption::request_of_swarm(&self.record_with_default(found), found);
-            let lifecycle = driver.agent.lifecycle();
+            let lifecycle = agent.lifecycle();
             if let Some(former) = self.former_options.get(&found.id) {
                 outdated::keep_protection(former, &mut request.options);
             } else if lifecycle.is_ok_and(|it| it.docker_node().is_some()) {
                 restore_policy(self.common.engine, &found.id, &mut request.options).await?;
             }
         }
-        if let Ok(access) = driver.agent.access() {
+        if let Ok(access) = agent.access() {
             adoption::convert_mtu(&mut request, access.local.data_path);
         }
         let name = request.name.clone();
         self.common.adopt(&found.id, record, request).await;
-        if driver.network(&name).is_ok() {
+        if agent.network(&name).is_ok() {
             self.former_options.remove(&found.id);
         }
         Ok(())
     }
 
     fn counterpart_of(&self, id: &str) -> Counterpart {
-        let has_conflict = self
-            .common
-            .driver
-            .records
-            .conflicts
-            .borrow()
-            .contains_key(id);
+        let has_conflict = self.common.links.conflicts.borrow().contains_key(id);
         let name = self
             .common
-            .driver
+            .agent
+            .docker
             .records
             .networks
             .get(id)
             .and_then(|it| it.network);
-        let name = name.filter(|name| !has_conflict && self.common.driver.network(name).is_ok());
+        let name = name.filter(|name| !has_conflict && self.common.agent.network(name).is_ok());
         name.map_or(Counterpart::Missing, Counterpart::Named)
     }
 
@@ -342,7 +336,7 @@ impl<'a> SwarmNetworks<'a> {
     /// Removes a network that Docker has given up, once its tasks have ended. A node says so only if both its Docker and its
     /// agent run. Without Docker, the agent disconnects the tasks; without the agent, Docker stops them.
     async fn remove(&self, network: &ClusterNetwork) -> Result<(), ApiError> {
-        let agent = &self.common.driver.agent;
+        let agent = self.common.agent;
         let access = agent.access()?;
         let listed = self.common.engine.nodes().await;
         let dockers = listed.map(|it| it.objects).unwrap_or_default();

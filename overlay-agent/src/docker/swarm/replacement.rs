@@ -7,7 +7,7 @@ use overlay_model::{ClusterNetwork, subnet::overlap};
 
 use crate::{
     agent::docker::records::NetworkRecord,
-    docker::{ORIGIN, networks::adoption::difference},
+    docker::{networks::adoption::difference, translation::ORIGIN},
 };
 
 /// Whether Docker's swarm has replaced a network. A host lists the old one until its last container there has gone.

@@ -19,7 +19,7 @@ use tracing::debug;
 
 use crate::{
     agent::Agent,
-    docker::waiting::changed,
+    docker::changes::changed,
     member::known_claims,
     shared::{DockersNames, Shared},
 };

@@ -88,11 +88,7 @@ async fn counted_services(agent: &Agent, access: &Access) -> Vec<KnownService> {
     let services = status::services::with_all_tasks(agent, access)
         .await
         .unwrap_or_default();
-    let excused = agent
-        .docker
-        .as_ref()
-        .map(|it| it.excused.lock().clone())
-        .unwrap_or_default();
+    let excused = agent.docker.findings.excused.lock().clone();
     let known = services.into_iter().map(|(service, mut tasks)| {
         let count = tasks.len();
         tasks.retain(|task| match task.state {

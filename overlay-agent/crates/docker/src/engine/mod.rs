@@ -27,9 +27,9 @@ use tokio::time::timeout;
 
 use self::http::escaped;
 pub use self::objects::{
-    Container, ContainerEndpoint, EngineConfig, EngineEvent, EngineNetwork, EngineNode,
-    EngineService, EngineTask, EngineTokens, ListedContainer, Listing, LocalNode, SwarmSettings,
-    Unreadable,
+    Container, ContainerEndpoint, ContainerEvent, ContainerId, ContainerState, EngineConfig,
+    EngineEvent, EngineNetwork, EngineNode, EngineService, EngineTask, EngineTokens,
+    ListedContainer, Listing, LocalNode, Signal, SwarmSettings, Unreadable,
 };
 use super::NETWORK_OPTION;
 
@@ -45,6 +45,7 @@ pub struct Engine {
     socket: PathBuf,
     /// The minor number of the API version in use.
     version: u16,
+    release: String,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -82,13 +83,13 @@ impl Engine {
         Ok(Self {
             socket: socket.to_owned(),
             version: API_VERSION.min(newest).max(oldest),
+            release: reply["Version"].as_str().unwrap_or_default().to_owned(),
         })
     }
 
-    /// The version of the Docker at a socket, such as `28.5.2+dfsg1`.
-    pub async fn release(socket: &Path) -> Result<String, EngineError> {
-        let reply = exchange(socket, Method::GET, "/version", None).await?;
-        Ok(reply["Version"].as_str().unwrap_or_default().to_owned())
+    /// Docker's version, such as `28.5.2+dfsg1`.
+    pub fn release(&self) -> &str {
+        &self.release
     }
 
     /// The networks of every driver. While Docker's swarm has no leader, and on its workers, the list has only those that
@@ -164,8 +165,11 @@ impl Engine {
     }
 
     /// The container with this identifier, if it exists.
-    pub async fn listed(&self, id: &str) -> Result<Option<ListedContainer>, EngineError> {
-        Ok(self.containers_with(&json!({"id": [id]})).await?.pop())
+    pub async fn listed(&self, id: &ContainerId) -> Result<Option<ListedContainer>, EngineError> {
+        Ok(self
+            .containers_with(&json!({"id": [id.as_str()]}))
+            .await?
+            .pop())
     }
 
     /// The containers on a network that have never run.
@@ -179,8 +183,8 @@ impl Engine {
         self.containers_with(&json!({"status": ["exited"]})).await
     }
 
-    pub async fn start(&self, id: &str) -> Result<(), EngineError> {
-        self.post(&format!("/containers/{}/start", escaped(id)), None)
+    pub async fn start(&self, id: &ContainerId) -> Result<(), EngineError> {
+        self.post(&format!("/containers/{}/start", escaped(id.as_str())), None)
             .await
     }
 
@@ -221,14 +225,8 @@ impl Engine {
         Ok(replies::image_labels(self.get(&path).await?))
     }
 
-    /// Sends a signal to a container, unless it has been started again since it was looked at.
-    pub async fn signal(&self, container: &Container, signal: &str) -> Result<(), EngineError> {
-        // If Docker does not say, the signal is sent: otherwise the container would be killed at its timeout.
-        let now = self.container(&container.id).await;
-        if now.is_ok_and(|now| now.started_ns != container.started_ns) {
-            return Ok(());
-        }
-        let (id, signal) = (escaped(&container.id), escaped(signal));
+    pub async fn signal(&self, id: &ContainerId, signal: &str) -> Result<(), EngineError> {
+        let (id, signal) = (escaped(id.as_str()), escaped(signal));
         self.post(&format!("/containers/{id}/kill?signal={signal}"), None)
             .await
     }

@@ -1,9 +1,9 @@
 //! Docker's objects and events, as far as the agent needs them.
 
-use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, fmt, net::IpAddr, path::PathBuf, time::Duration};
 
 use ipnet::IpNet;
-use overlay_model::{Availability, MacAddress, PortRequest, PortSpec, Role, TaskState};
+use overlay_model::{Availability, MacAddress, PortRequest, PortSpec, Role, SHORT_ID, TaskState};
 
 /// Docker's list of one kind of object.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -57,11 +57,50 @@ pub struct EngineNetwork {
     pub reserved: BTreeMap<String, IpAddr>,
 }
 
-/// A container as Docker knows it.
+/// The whole identifier of a container: 64 hexadecimal digits.
+#[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub struct ContainerId(String);
+
+impl ContainerId {
+    pub fn new(digits: impl Into<String>) -> Self {
+        Self(digits.into())
+    }
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// As `docker ps` shows it.
+    pub fn short(&self) -> &str {
+        self.0.get(..SHORT_ID).unwrap_or(&self.0)
+    }
+}
+
+impl fmt::Display for ContainerId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum ContainerState {
+    /// It has never run.
+    Created,
+    /// It may be paused.
+    Running,
+    /// Its restart policy is about to start it again.
+    Restarting,
+    /// It has run, and may be being removed.
+    Ended,
+    /// A later Docker may have further states.
+    #[default]
+    Unknown,
+}
+
+/// A container as an inspection shows it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Container {
-    /// 64 hexadecimal digits.
-    pub id: String,
+    pub id: ContainerId,
     pub name: String,
     /// The identifier of its image.
     pub image: String,
@@ -69,7 +108,7 @@ pub struct Container {
     pub labels: BTreeMap<String, String>,
     /// The identifier of the service of Docker Swarm whose task it is.
     pub swarm_service: Option<String>,
-    pub is_running: bool,
+    pub state: ContainerState,
     /// Why its last start has failed, if it has a restart policy.
     pub restart_error: Option<String>,
     /// Path of its network namespace.
@@ -94,6 +133,12 @@ pub struct Container {
     pub started_ns: i128,
     /// Its endpoints in all networks.
     pub endpoints: Vec<ContainerEndpoint>,
+}
+
+impl Container {
+    pub fn is_running(&self) -> bool {
+        self.state == ContainerState::Running
+    }
 }
 
 /// The endpoint of a container in one network.
@@ -227,33 +272,7 @@ pub struct EngineConfig {
 
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum EngineEvent {
-    /// A container runs, has another name, or is on other networks; its identifier.
-    Container(String),
-    /// A container's health check has another result.
-    Health {
-        container: String,
-        health: TaskState,
-    },
-    /// A container was created.
-    Created {
-        container: String,
-        /// Its labels, among other attributes.
-        attributes: BTreeMap<String, String>,
-    },
-    /// A container has left a network, perhaps because it has ended; its identifier.
-    Disconnected(String),
-    /// A container has got a signal. It may have been started again since.
-    Signalled {
-        container: String,
-        /// The signal's number.
-        signal: u8,
-        /// When, nanoseconds since 1970.
-        at_ns: i128,
-    },
-    /// A container has ended; its identifier.
-    Ended(String),
-    /// A container was removed; its identifier.
-    Removed(String),
+    Container(ContainerId, ContainerEvent),
     /// A network was made or removed.
     Networks,
     /// A service of Docker's swarm was made, changed or removed.
@@ -264,20 +283,42 @@ pub enum EngineEvent {
     Configs,
 }
 
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum ContainerEvent {
+    Created,
+    Started,
+    /// It has another name, or has joined a network. It need not run.
+    Changed,
+    /// It has left a network, perhaps because it has ended.
+    Disconnected,
+    /// Its health check has another result.
+    Health(TaskState),
+    Signalled(Signal),
+    Ended,
+    Removed,
+}
+
+/// A signal that a container has got. It may have been started again since.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Signal {
+    pub number: u8,
+    /// When, nanoseconds since 1970.
+    pub at_ns: i128,
+}
+
 /// A container in a list. Unlike an inspection, a list does not wait for a container that is starting.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ListedContainer {
-    pub id: String,
-    pub names: Vec<String>,
+    pub id: ContainerId,
+    pub name: String,
     /// The identifier of its image.
     pub image: String,
     pub labels: BTreeMap<String, String>,
     /// As in [`Container`].
     pub swarm_service: Option<String>,
-    /// Such as `created` or `running`.
-    pub state: String,
-    /// Such as `healthy`; empty without a health check.
-    pub health: String,
+    pub state: ContainerState,
+    /// `None` without a health check, and while it is paused.
+    pub health: Option<TaskState>,
     /// The name or identifier of the container whose network namespace it joins.
     pub joins: Option<String>,
     /// Without their names.

@@ -18,9 +18,9 @@ use serde_json::{Value, value::RawValue};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::{
-    Container, ContainerEndpoint, EngineConfig, EngineEvent, EngineNetwork, EngineNode,
-    EngineService, EngineTask, EngineTokens, ListedContainer, Listing, LocalNode, SwarmSettings,
-    Unreadable,
+    Container, ContainerEndpoint, ContainerEvent, ContainerId, ContainerState, EngineConfig,
+    EngineEvent, EngineNetwork, EngineNode, EngineService, EngineTask, EngineTokens,
+    ListedContainer, Listing, LocalNode, Signal, SwarmSettings, Unreadable,
 };
 use crate::{NETWORK_OPTION, is_our_driver, message::PortBinding};
 
@@ -117,7 +117,7 @@ objects! {
         image: String,
         config: ContainerConfig,
         host_config: HostConfig,
-        state: ContainerState,
+        state: StateReply,
         network_settings: NetworkSettings,
     }
     ContainerConfig {
@@ -136,7 +136,7 @@ objects! {
     }
     RestartPolicy { name: String }
     HostPort { host_ip: String, host_port: String }
-    ContainerState { running: bool, error: String, started_at: String, health: Health }
+    StateReply { status: String, error: String, started_at: String, health: Health }
     Health { status: String }
     NetworkSettings {
         sandbox_key: String,
@@ -181,11 +181,11 @@ pub(super) fn container(found: ContainerReply) -> Container {
     let networks = found.network_settings.networks.into_iter();
     let restarts = !["", "no"].contains(&&*found.host_config.restart_policy.name);
     Container {
-        swarm_service: swarm_service([&name], &found.config.labels),
+        swarm_service: swarm_service(&name, &found.config.labels),
         joins: joins(&found.host_config),
         is_net_admin: is_net_admin(&found.host_config),
         restart_error: Some(found.state.error).filter(|error| restarts && !error.is_empty()),
-        is_running: found.state.running,
+        state: state(&found.state.status),
         stop_timeout: Duration::from_secs(u32::try_from(stop_timeout).unwrap_or(u32::MAX).into()),
         ports,
         foreign_ports,
@@ -197,20 +197,26 @@ pub(super) fn container(found: ContainerReply) -> Container {
         started_ns: time_ns(&found.state.started_at),
         stop_signal: found.config.stop_signal,
         endpoints: networks.map(|found| endpoint(found, &name, &id)).collect(),
-        id,
+        id: ContainerId::new(id),
         name,
+    }
+}
+
+fn state(status: &str) -> ContainerState {
+    match status {
+        "created" => ContainerState::Created,
+        "running" | "paused" => ContainerState::Running,
+        "restarting" => ContainerState::Restarting,
+        "exited" | "dead" | "removing" => ContainerState::Ended,
+        _ => ContainerState::Unknown,
     }
 }
 
 /// `docker commit` copies the labels of a task into an image, so they prove nothing alone. Docker Swarm also ends the name of a
 /// task's container with the task's identifier.
-fn swarm_service<'a>(
-    names: impl IntoIterator<Item = &'a String>,
-    labels: &Labels,
-) -> Option<String> {
-    let end = format!(".{}", labels.get(SWARM_TASK)?);
-    let mut names = names.into_iter();
-    names.find(|name| name.ends_with(&end))?;
+fn swarm_service(name: &str, labels: &Labels) -> Option<String> {
+    name.strip_suffix(labels.get(SWARM_TASK)?)?
+        .strip_suffix('.')?;
     labels.get(SWARM_SERVICE).cloned()
 }
 
@@ -259,17 +265,22 @@ fn port_requests<'a>(
 
 pub(super) fn listed_container(found: ListedReply) -> ListedContainer {
     let endpoints = found.network_settings.networks.into_iter();
-    // As in `Up 3 hours (healthy)`.
-    let (_, health) = found.status.split_once('(').unwrap_or_default();
+    // The names of legacy links have a second slash.
+    let mut names = found.names.iter().map(|name| name.trim_start_matches('/'));
+    let name = names.find(|name| !name.contains('/')).unwrap_or_default();
+    // As in `Up 3 hours (healthy)` and `Up 1 second (health: starting)`.
+    let status = found.status.rsplit(['(', ' ']).next();
+    let status = status.and_then(|it| it.strip_suffix(')'));
+    let status = status.filter(|it| ["starting", "healthy", "unhealthy"].contains(it));
     ListedContainer {
-        swarm_service: swarm_service(&found.names, &found.labels),
+        swarm_service: swarm_service(name, &found.labels),
         joins: joins(&found.host_config),
-        id: found.id,
-        names: found.names,
+        id: ContainerId::new(found.id),
+        name: name.to_owned(),
         image: found.image,
         labels: found.labels,
-        state: found.state,
-        health: health.trim_end_matches(')').to_owned(),
+        state: state(&found.state),
+        health: status.map(health),
         endpoints: endpoints.map(|found| endpoint(found, "", "")).collect(),
     }
 }
@@ -622,27 +633,29 @@ pub(super) fn event(line: &[u8]) -> Option<EngineEvent> {
         .inspect_err(|error| tracing::warn!(%error, "could not read a Docker event"))
         .ok()?;
     let Actor { id, mut attributes } = found.actor;
+    let of = |id, event| Some(EngineEvent::Container(ContainerId::new(id), event));
     match (found.kind.as_str(), found.action.as_str()) {
-        ("container", "start" | "rename") => Some(EngineEvent::Container(id)),
-        ("container", "create") => Some(EngineEvent::Created {
-            container: id,
-            attributes,
-        }),
-        ("container", "die") => Some(EngineEvent::Ended(id)),
-        ("container", "destroy") => Some(EngineEvent::Removed(id)),
-        ("container", "kill") => Some(EngineEvent::Signalled {
-            container: id,
-            signal: attributes.remove("signal")?.parse().ok()?,
-            at_ns: found.at_ns.map_or(i128::MAX, i128::from),
-        }),
-        ("container", action) => Some(EngineEvent::Health {
-            container: id,
-            health: health(action.strip_prefix("health_status:")?.trim()),
-        }),
-        ("network", "connect") => attributes.remove("container").map(EngineEvent::Container),
-        ("network", "disconnect") => attributes
-            .remove("container")
-            .map(EngineEvent::Disconnected),
+        ("container", "create") => of(id, ContainerEvent::Created),
+        ("container", "start") => of(id, ContainerEvent::Started),
+        ("container", "rename") => of(id, ContainerEvent::Changed),
+        ("container", "die") => of(id, ContainerEvent::Ended),
+        ("container", "destroy") => of(id, ContainerEvent::Removed),
+        ("container", "kill") => {
+            let signal = Signal {
+                number: attributes.get("signal")?.parse().ok()?,
+                at_ns: found.at_ns.map_or(i128::MAX, i128::from),
+            };
+            of(id, ContainerEvent::Signalled(signal))
+        }
+        ("container", action) => {
+            let status = action.strip_prefix("health_status:")?.trim();
+            of(id, ContainerEvent::Health(health(status)))
+        }
+        ("network", "connect") => of(attributes.remove("container")?, ContainerEvent::Changed),
+        ("network", "disconnect") => of(
+            attributes.remove("container")?,
+            ContainerEvent::Disconnected,
+        ),
         ("network", "create" | "update" | "remove" | "destroy") => Some(EngineEvent::Networks),
         ("service", _) => Some(EngineEvent::Services),
         ("node", _) => Some(EngineEvent::Nodes),

@@ -1,5 +1,7 @@
 //! The client against a fake of Docker.
 
+#![expect(clippy::disallowed_methods, reason = "they are what is tested")]
+
 use std::pin::pin;
 
 use axum::{
@@ -12,8 +14,7 @@ use tokio::{net::UnixListener, task::JoinSet};
 
 use super::*;
 
-/// Answers like a Docker whose container got a signal at the very time from which events are wanted. It
-/// refuses signals, so that a test sees them.
+/// Answers like a Docker whose container got a signal at the very time from which events are wanted.
 async fn docker(uri: Uri, Query(query): Query<BTreeMap<String, String>>) -> (StatusCode, String) {
     let reply = match uri.path().rsplit('/').next() {
         Some("version") => json!({"ApiVersion": "1.41"}),
@@ -36,10 +37,6 @@ async fn docker(uri: Uri, Query(query): Query<BTreeMap<String, String>>) -> (Sta
             let reply = json!({"message": uri.path()});
             return (StatusCode::INTERNAL_SERVER_ERROR, reply.to_string());
         }
-        Some("kill") => {
-            let reply = json!({"message": format!("got {}", query["signal"])});
-            return (StatusCode::CONFLICT, reply.to_string());
-        }
         _ => json!({"Id": "web", "State": {"StartedAt": "1970-01-01T00:01:00.25Z"}}),
     };
     (StatusCode::OK, format!("{reply}\n"))
@@ -51,22 +48,6 @@ async fn connect(directory: &Path) -> (Engine, JoinSet<io::Result<()>>) {
     let mut server = JoinSet::new();
     server.spawn(axum::serve(listener, Router::new().fallback(docker)).into_future());
     (Engine::connect(&path).await.unwrap(), server)
-}
-
-#[tokio::test]
-async fn a_container_that_was_started_again_gets_no_signal_of_its_last_run() {
-    let directory = tempfile::tempdir().unwrap();
-    let (engine, _server) = connect(directory.path()).await;
-    let running = engine.container("web").await.unwrap();
-    let earlier = Container {
-        started_ns: running.started_ns - 1,
-        ..running.clone()
-    };
-
-    engine.signal(&earlier, "SIGTERM").await.unwrap();
-    let sent = engine.signal(&running, "SIGTERM").await.unwrap_err();
-
-    assert_eq!(sent.to_string(), "Docker returned an error: got SIGTERM");
 }
 
 #[tokio::test]
@@ -83,7 +64,7 @@ async fn events_begin_at_the_call_and_have_the_same_clock_as_starts() {
 
     assert_eq!(container.started_ns, 60_250_000_000);
     assert!(
-        matches!(event, EngineEvent::Signalled { at_ns, .. } if call.contains(&at_ns)),
+        matches!(event, EngineEvent::Container(_, ContainerEvent::Signalled(it)) if call.contains(&it.at_ns)),
         "{event:?}"
     );
 }
@@ -150,5 +131,45 @@ fn the_labels_of_a_task_make_no_other_container_a_task() {
 
         assert_eq!(inspected.swarm_service.as_deref(), expected, "{name}");
         assert_eq!(listed.swarm_service.as_deref(), expected, "{name}");
+    }
+}
+
+#[test]
+fn a_list_has_the_name_the_state_and_the_health() {
+    use ContainerState::{Ended, Restarting, Running, Unknown};
+    use overlay_model::TaskState;
+
+    for (state, status, expected) in [
+        ("running", "Up 3 hours", (Running, None)),
+        (
+            "running",
+            "Up 3 hours (healthy)",
+            (Running, Some(TaskState::Running)),
+        ),
+        (
+            "running",
+            "Up 3 hours (unhealthy)",
+            (Running, Some(TaskState::Unhealthy)),
+        ),
+        (
+            "running",
+            "Up 1 second (health: starting)",
+            (Running, Some(TaskState::Starting)),
+        ),
+        ("paused", "Up 3 hours (Paused)", (Running, None)),
+        (
+            "restarting",
+            "Restarting (1) 2 seconds ago",
+            (Restarting, None),
+        ),
+        ("exited", "Exited (0) 2 seconds ago", (Ended, None)),
+        ("hibernating", "", (Unknown, None)),
+    ] {
+        let reply = json!({"Names": ["/app/db", "/db"], "State": state, "Status": status});
+
+        let listed = replies::listed_container(replies::read(reply).unwrap());
+
+        assert_eq!(listed.name, "db");
+        assert_eq!((listed.state, listed.health), expected, "{status}");
     }
 }

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     clock::unix_time,
-    docker::{swarm::joining::is_younger_than, unreadable},
+    docker::{swarm::joining::is_younger_than, translation::unreadable},
     member::{Access, stored_key},
     problems::Problem,
     status::nodes,
@@ -83,7 +83,7 @@ impl Membership<'_> {
         self.problems.extend(store.problem());
         self.fit_membership(&store).await?;
         let access = self.lifecycle.access().ok();
-        if access.is_none() && self.driver.agent.is_resuming() {
+        if access.is_none() && self.agent.is_resuming() {
             // It waits for its unlock key, or for the data plane. `doctor` says so.
             return Ok(false);
         }
@@ -100,7 +100,7 @@ impl Membership<'_> {
                 .consensus()
                 .with_state(|it| it.autolock().key.clone());
             stored_key::set(
-                &self.driver.agent.settings.run_dir,
+                &self.agent.settings.run_dir,
                 key.as_ref()
                     .filter(|_| store.record.autolock == Some(Autolock::Docker)),
             );
@@ -119,7 +119,7 @@ impl Membership<'_> {
                 has_log: self.lifecycle.disk().has_log(),
                 is_set_back,
             },
-            now: self.driver.agent.started.elapsed(),
+            now: self.agent.started.elapsed(),
             clock: unix_time().as_secs(),
         });
         match (step, access) {
@@ -171,7 +171,7 @@ impl Membership<'_> {
             self.problems
                 .extend(nodes.iter().flat_map(|it| it.differences(false)));
         }
-        if self.driver.agent.is_resuming() {
+        if self.agent.is_resuming() {
             return Ok(false);
         }
         let networks = engine.networks().await?.objects.into_iter();
@@ -181,7 +181,7 @@ impl Membership<'_> {
             return Ok(false);
         }
         if let Some(first) = first
-            && !is_younger_than(&first, self.driver.agent.started.elapsed())
+            && !is_younger_than(&first, self.agent.started.elapsed())
         {
             // A swarm that was formed by hand may have it.
             self.problems.push(Problem::new(

@@ -31,7 +31,7 @@ use overlay_cluster::{
 };
 use overlay_config::Cluster;
 use overlay_docker::{
-    engine::{Engine, EngineError, LocalNode},
+    engine::{EngineError, LocalNode},
     files,
 };
 use overlay_model::{Availability, Member, Role};
@@ -55,7 +55,7 @@ pub(in crate::docker) use self::{
 use super::joining;
 pub(super) use crate::agent::docker::joining::INVITATIONS;
 use crate::{
-    docker::driver::DockerDriver,
+    agent::{Agent, docker::Standing},
     member::{Access, Lifecycle, stored_key},
     problems::{Kind, Problem},
 };
@@ -100,20 +100,18 @@ impl From<Failure> for ApiError {
 
 /// Never ends.
 pub(in crate::docker) async fn run(
-    driver: Arc<DockerDriver>,
+    agent: Arc<Agent>,
     mut invited: mpsc::UnboundedReceiver<Invited>,
 ) {
     // A static cluster has no members.
-    let (Some(lifecycle), Cluster::Swarm(configured)) =
-        (&driver.agent.lifecycle, &driver.agent.settings.cluster)
+    let (Some(lifecycle), Cluster::Swarm(configured)) = (&agent.lifecycle, &agent.settings.cluster)
     else {
         return std::future::pending().await;
     };
     let mut membership = Membership {
-        driver: &driver,
+        agent: &agent,
         lifecycle,
         configured,
-        engine: None,
         managing: Managing::default(),
         followed: None,
         secret: None,
@@ -122,27 +120,23 @@ pub(in crate::docker) async fn run(
         set_back: None,
         problems: Vec::new(),
     };
+    let comparisons = &agent.docker.comparisons;
     loop {
         let began = Instant::now();
-        membership.is_asked = driver.records.wants_cluster.swap(false, Ordering::Relaxed);
+        membership.is_asked = comparisons.wants_cluster.swap(false, Ordering::Relaxed);
         let is_busy = membership.compare().await;
         let problems = std::mem::take(&mut membership.problems);
-        driver.agent.problems.set(Kind::Node, problems);
-        let is_invited = driver.standing.is_invited();
-        driver
-            .records
-            .is_invited
-            .store(is_invited, Ordering::Relaxed);
-        driver.records.swarm_compared.send_replace(Some(began));
+        agent.problems.set(Kind::Node, problems);
+        comparisons.finished.send_replace(Some(began));
         tokio::select! {
             () = sleep(if is_busy { BUSY_INTERVAL } else { INTERVAL }) => {}
-            () = driver.records.compare_swarm.notified() => {}
+            () = comparisons.wanted.notified() => {}
             () = leases::contested(lifecycle) => membership.is_contested = true,
             Some((Invitation(admission), answer)) = invited.recv() => {
                 // Docker asks again if it has given up.
                 if !answer.is_closed() {
                     let accepted = membership.accept(&admission).await.map_err(ApiError::from);
-                    driver.standing.note_answer(accepted.as_ref().err());
+                    agent.docker.progress.note_answer(accepted.as_ref().err());
                     drop(answer.send(accepted));
                 }
             }
@@ -150,32 +144,10 @@ pub(in crate::docker) async fn run(
     }
 }
 
-/// Returns once this host runs as a member, and not as that of a Docker swarm which it has just left.
-pub(in crate::docker) async fn wait_until_member(driver: &DockerDriver) {
-    let Some(lifecycle) = &driver.agent.lifecycle else {
-        return;
-    };
-    let is_current = |access: &Arc<Access>| {
-        let docker = access.node.local().docker;
-        docker.is_none_or(|it| files::node_id(&it.root).is_none_or(|id| id == it.id))
-    };
-    let mut memberships = lifecycle.subscribe();
-    while !memberships
-        .borrow_and_update()
-        .as_ref()
-        .is_some_and(is_current)
-    {
-        driver.records.compare_swarm.notify_one();
-        // The lifecycle keeps the sender.
-        drop(memberships.changed().await);
-    }
-}
-
 struct Membership<'a> {
-    driver: &'a DockerDriver,
+    agent: &'a Agent,
     lifecycle: &'a Lifecycle,
     configured: &'a overlay_config::SwarmSettings,
-    engine: Option<Engine>,
     managing: Managing,
     /// What the record has last said about Docker's secrets.
     followed: Option<rotation::Followed>,
@@ -199,7 +171,7 @@ impl Membership<'_> {
             // Another check reports that.
             Err(Failure::Docker(error @ EngineError::Unreachable { .. })) => {
                 debug!(%error, "could not inspect Docker's swarm");
-                (self.engine, self.managing) = (None, Managing::default());
+                self.managing = Managing::default();
             }
             Err(failure) => {
                 let problem = Problem::failed("could not follow Docker's swarm", failure.into());
@@ -209,20 +181,12 @@ impl Membership<'_> {
         false
     }
 
-    async fn engine(&mut self) -> Result<Engine, EngineError> {
-        if let Some(engine) = &self.engine {
-            return Ok(engine.clone());
-        }
-        let engine = Engine::connect(&self.driver.agent.settings.docker.engine).await?;
-        Ok(self.engine.insert(engine).clone())
-    }
-
     async fn step(&mut self) -> Result<bool, Failure> {
-        let engine = self.engine().await?;
+        let engine = self.agent.docker.client.engine().await?;
         let own = engine.local_node().await?;
-        self.driver.standing.note_role(own.is_manager);
+        self.agent.docker.progress.note_role(own.is_manager);
         if own.is_inactive || own.id.is_some() && !own.is_manager {
-            stored_key::set(&self.driver.agent.settings.run_dir, None);
+            stored_key::set(&self.agent.settings.run_dir, None);
         }
         let Some(host) = self.check_node(&own).await? else {
             return Ok(false);
@@ -235,15 +199,14 @@ impl Membership<'_> {
             Ok(access) if access.node.local().docker.is_some() => {
                 find_managers(&access, &own).await;
             }
-            Err(_) if !self.driver.agent.is_resuming() => {
-                let failure = self.driver.standing.failure();
-                self.problems.push(match failure {
-                    Some(error) => Problem::failed("this node could not join", error).outage(),
-                    None if joining::is_rejecting(self.driver) => Problem::new(
+            Err(_) if !self.agent.is_resuming() => {
+                self.problems.push(match self.agent.docker.progress.standing() {
+                    Standing::Failed(error) => Problem::failed("this node could not join", error).outage(),
+                    _ if joining::is_rejecting(self.agent) => Problem::new(
                         "this node rejects tasks on networks of this driver, because no manager has invited it to the cluster",
                         "run `overlay doctor` on a manager",
                     ).outage(),
-                    None => Problem::new(
+                    Standing::Uninvited | Standing::Invited => Problem::new(
                         "this node has not joined yet; it does so once a manager has formed the cluster",
                         "run `overlay setup` on a manager",
                     ),
@@ -267,7 +230,7 @@ impl Membership<'_> {
             lifecycle.abandon().await?;
         }
         let Some(id) = &own.id else {
-            self.driver.standing.leave_swarm();
+            self.agent.docker.progress.leave_swarm();
             return Ok(None);
         };
         lifecycle.confirm(id).await;
@@ -288,7 +251,14 @@ impl Membership<'_> {
 
     /// On a worker of Docker's swarm.
     async fn accept(&mut self, admission: &Admission) -> Result<Answer, Failure> {
-        let own = self.engine().await?.local_node().await?;
+        let own = self
+            .agent
+            .docker
+            .client
+            .engine()
+            .await?
+            .local_node()
+            .await?;
         let host = self.check_node(&own).await?;
         let host =
             host.ok_or_else(|| ApiError::unavailable("this host has left Docker's swarm"))?;
@@ -306,7 +276,7 @@ impl Membership<'_> {
             info!("joining the cluster anew, because this node's files do not fit it");
             self.lifecycle.abandon().await?;
         }
-        if !self.driver.agent.is_resuming()
+        if !self.agent.is_resuming()
             && let Some(secret) = self.join_invited(admission, host).await?
         {
             return Ok(Answer::Asks(secret));

@@ -32,7 +32,11 @@ use self::{
 };
 use super::networks::SwarmNetworks;
 use crate::{
-    docker::{driver::DockerDriver, service_id, service_steps::Step, unreadable},
+    agent::Agent,
+    docker::{
+        service_steps::Step,
+        translation::{service_id, unreadable},
+    },
     member::{Access, claims_in},
     problems::{Kind, Problem},
 };
@@ -55,7 +59,7 @@ const REFUSAL_TIME: Duration = Duration::from_secs(30);
 
 /// Gives the cluster the services of Docker's swarm. Only managers of both swarms can do that.
 pub(super) struct Services<'a> {
-    driver: &'a DockerDriver,
+    agent: &'a Agent,
     engine: &'a Engine,
     /// Whether Docker listed its services when it was asked last.
     is_listing: bool,
@@ -74,9 +78,9 @@ struct Refusal {
 }
 
 impl<'a> Services<'a> {
-    pub(super) fn new(driver: &'a DockerDriver, engine: &'a Engine) -> Self {
+    pub(super) fn new(agent: &'a Agent, engine: &'a Engine) -> Self {
         Self {
-            driver,
+            agent,
             engine,
             is_listing: false,
             activity: Activity::default(),
@@ -92,9 +96,9 @@ impl<'a> Services<'a> {
 
     /// Returns how soon to compare again.
     pub(super) async fn sync(&mut self, networks: &mut SwarmNetworks<'_>) -> Duration {
-        let Ok(access) = self.driver.agent.manager() else {
-            self.driver.agent.problems.set(Kind::Service, Vec::new());
-            self.driver.records.half_moved.lock().clear();
+        let Ok(access) = self.agent.manager() else {
+            self.agent.problems.set(Kind::Service, Vec::new());
+            self.agent.docker.findings.half_moved.lock().clear();
             self.activity.reset();
             // Once it is promoted, it may be the only one to hear of tasks that are about to end.
             return TASK_INTERVAL;
@@ -109,7 +113,7 @@ impl<'a> Services<'a> {
                 if networks.may_change {
                     let followed = survey
                         .ingress
-                        .follow((&self.driver.agent, &access), survey.needs_ingress());
+                        .follow((self.agent, &access), survey.needs_ingress());
                     match followed.await {
                         Ok(false) => {}
                         // The services get their ports back.
@@ -131,7 +135,7 @@ impl<'a> Services<'a> {
                 (vec![Problem::new(detail, remedy)], IDLE_INTERVAL)
             }
         };
-        self.driver.agent.problems.set(Kind::Service, problems);
+        self.agent.problems.set(Kind::Service, problems);
         interval
     }
 
@@ -171,7 +175,7 @@ impl<'a> Services<'a> {
             survey.ingress.clone_from(&networks.ingress);
         }
         self.is_listing = true;
-        let excused = &self.driver.records.excused;
+        let excused = &self.agent.docker.findings.excused;
         excused
             .lock()
             .update(&survey.services.objects, Instant::now());
@@ -234,7 +238,7 @@ impl<'a> Services<'a> {
         services: &[&ClusterService],
     ) -> BTreeSet<ServiceId> {
         let mut unannounced: BTreeSet<ServiceId> = services.iter().map(|it| it.id).collect();
-        if let Ok(plane) = self.driver.agent.plane()
+        if let Ok(plane) = self.agent.plane()
             && !services.is_empty()
         {
             let networks = services.iter().flat_map(|it| it.networks.keys().copied());
@@ -260,7 +264,7 @@ impl<'a> Services<'a> {
             mut problems,
         } = survey.plan(view);
         problems.extend(moves::problems(survey, view));
-        *self.driver.records.half_moved.lock() = moves::half_moved(survey);
+        *self.agent.docker.findings.half_moved.lock() = moves::half_moved(survey);
         problems.extend(unreadable("service", &survey.services));
         let earlier = std::mem::take(&mut self.refused);
         let before = |step: &Step| earlier.iter().find(|refusal| refusal.step == *step);

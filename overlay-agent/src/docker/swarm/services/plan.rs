@@ -17,11 +17,10 @@ use overlay_model::{
 
 use crate::{
     docker::{
-        ORIGIN,
         labels::{Labels, PUBLISH, misspelt, option_of},
-        service_id,
         service_steps::{DRAIN_S, Step, Wanted},
         swarm::{ingress::Ingress, networks::Counterpart},
+        translation::{ORIGIN, service_id},
     },
     problems::Problem,
 };

@@ -16,9 +16,9 @@ use tracing::warn;
 
 use super::plan::Survey;
 use crate::docker::{
-    service_id,
     service_steps::DRAIN_S,
     swarm::{ingress::Ingress, networks::Counterpart},
+    translation::service_id,
 };
 
 /// One round removes and creates services, and the next gives them their ports and options. The third repeats what another
