@@ -1,6 +1,6 @@
 //! The trait that every API request implements.
 
-use hyper::Method;
+use reqwest::Method;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::list::Listed;

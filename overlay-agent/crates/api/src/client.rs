@@ -1,23 +1,21 @@
 //! The API client.
 
 use std::{
+    io,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures_util::{Stream, future::BoxFuture};
-use http_body_util::{BodyExt, Full};
-use hyper::{Method, Request, StatusCode};
+use overlay_model::root_cause;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::{Method, Response, StatusCode, header::CONTENT_TYPE, redirect::Policy};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::{
-    ApiError, Call, ClientError, ErrorKind,
-    connection::{Exchange, exchange},
-    error::ErrorBody,
-    event_lines, socket_path, starting,
+    ApiError, Call, ClientError, ErrorKind, error::ErrorBody, event_lines, socket_path, starting,
     types::Event,
 };
 
@@ -27,7 +25,8 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 /// Maximum length of a name in a path or query, bytes. Several of them, escaped, still fit into a URI.
 const LONGEST_NAME: usize = 4096;
 
-/// A client for the agent of one run directory. Each request uses a new connection.
+/// A client for the agent of one run directory. Each request uses a new connection: if a restarting agent closed a pooled
+/// one, nobody would know whether it had carried out the request.
 #[derive(Clone, Debug)]
 pub struct Client {
     run_dir: PathBuf,
@@ -63,42 +62,33 @@ impl Client {
         self
     }
 
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Exchange, ClientError> {
-        match exchange(&self.run_dir, &self.socket, request.clone()).await {
-            Err(ClientError::NotRunning { .. }) if self.waits_for_start => {
-                starting::wait(&self.socket).await;
-            }
-            other => return other,
-        }
-        exchange(&self.run_dir, &self.socket, request).await
-    }
-
     pub async fn send<C: Call>(&self, mut call: C) -> Result<C::Reply, ClientError> {
         let body = match C::BODY {
             Some(_) => serde_json::to_vec(&call).map_err(|source| self.not_understood(source))?,
             None => Vec::new(),
         };
         check_lengths(&mut call, body.len())?;
-        let request = request(C::METHOD, &target(&mut call), body.into())?;
-        let reply = self.round_trip(request).await?;
+        check_name(&mut call)?;
+        let reply = self
+            .round_trip(C::METHOD, target(&mut call), body.into())
+            .await?;
         serde_json::from_slice(&reply).map_err(|source| self.not_understood(source))
     }
 
     /// The body of a successful answer. Boxed, so that it is compiled once, not for each type of request.
     fn round_trip(
         &self,
-        request: Request<Full<Bytes>>,
+        method: Method,
+        target: String,
+        body: Bytes,
     ) -> BoxFuture<'_, Result<Bytes, ClientError>> {
-        let whole = async {
-            let exchange = self.exchange(request).await?;
-            self.read(exchange).await
+        let whole = async move {
+            let response = self.exchange(method, &target, body).await?;
+            response.bytes().await.map_err(|error| self.failed(&error))
         };
         Box::pin(async {
             let answered = tokio::time::timeout(self.timeout, whole).await;
-            match answered.map_err(|_elapsed| self.timed_out())?? {
-                (StatusCode::OK, body) => Ok(body),
-                (status, body) => Err(error_response(status, &body).into()),
-            }
+            answered.map_err(|_elapsed| self.timed_out())?
         })
     }
 
@@ -106,26 +96,67 @@ impl Client {
     pub async fn events(
         &self,
     ) -> Result<impl Stream<Item = Result<Event, ClientError>> + use<>, ClientError> {
-        let request = request(Method::GET, "/monitor", Bytes::new())?;
-        let started = tokio::time::timeout(self.timeout, self.exchange(request));
-        let exchange = started.await.map_err(|_elapsed| self.timed_out())??;
-        if exchange.response.status() != StatusCode::OK {
-            let read = tokio::time::timeout(self.timeout, self.read(exchange));
-            let (status, body) = read.await.map_err(|_elapsed| self.timed_out())??;
-            return Err(error_response(status, &body).into());
-        }
-        Ok(event_lines::read(exchange, self.socket.clone()))
+        let started = self.exchange(Method::GET, "/monitor", Bytes::new());
+        let started = tokio::time::timeout(self.timeout, started).await;
+        let response = started.map_err(|_elapsed| self.timed_out())??;
+        Ok(event_lines::read(response, self.socket.clone()))
     }
 
-    async fn read(&self, exchange: Exchange) -> Result<(StatusCode, Bytes), ClientError> {
-        let Exchange { response, .. } = exchange;
-        let (head, body) = response.into_parts();
-        let collected = body.collect().await;
-        let collected = collected.map_err(|source| ClientError::Broken {
-            socket: self.socket.clone(),
-            source,
-        })?;
-        Ok((head.status, collected.to_bytes()))
+    /// A successful response whose body is still to be read.
+    async fn exchange(
+        &self,
+        method: Method,
+        target: &str,
+        body: Bytes,
+    ) -> Result<Response, ClientError> {
+        let send = async || {
+            let client = reqwest::Client::builder()
+                .unix_socket(self.socket.as_path())
+                .redirect(Policy::none());
+            let request = client
+                .build()?
+                .request(method.clone(), format!("http://overlay{target}"))
+                .header(CONTENT_TYPE, "application/json")
+                .body(body.clone());
+            request.send().await
+        };
+        let response = match send().await.map_err(|error| self.failed(&error)) {
+            Err(ClientError::NotRunning { .. }) if self.waits_for_start => {
+                starting::wait(&self.socket).await;
+                send().await.map_err(|error| self.failed(&error))?
+            }
+            other => other?,
+        };
+        let status = response.status();
+        if status == StatusCode::OK {
+            return Ok(response);
+        }
+        let body = response
+            .bytes()
+            .await
+            .map_err(|error| self.failed(&error))?;
+        Err(error_response(status, &body).into())
+    }
+
+    fn failed(&self, error: &reqwest::Error) -> ClientError {
+        let (socket, source) = (self.socket.clone(), root_cause(error));
+        let kind = source.kind();
+        if !error.is_connect() {
+            ClientError::Broken { socket, source }
+        } else if matches!(
+            kind,
+            io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused
+        ) {
+            ClientError::NotRunning {
+                run_dir: self.run_dir.clone(),
+                socket,
+                source,
+            }
+        } else if kind == io::ErrorKind::PermissionDenied {
+            ClientError::NotAllowed { socket, source }
+        } else {
+            ClientError::Connect { socket, source }
+        }
     }
 
     fn timed_out(&self) -> ClientError {
@@ -167,14 +198,14 @@ fn check_lengths<C: Call>(call: &mut C, body: usize) -> Result<(), ClientError> 
     texts.try_for_each(|text| check("the name", text.len(), LONGEST_NAME))
 }
 
-fn request(method: Method, path: &str, body: Bytes) -> Result<Request<Full<Bytes>>, ClientError> {
-    let built = Request::builder()
-        .method(method)
-        .uri(path)
-        .header("host", "overlay")
-        .header("content-type", "application/json")
-        .body(Full::new(body));
-    built.map_err(|source| ClientError::Request { source })
+/// A URL resolves the segments `.` and `..`, even if they are escaped. No object can have such a name.
+fn check_name(call: &mut impl Call) -> Result<(), ApiError> {
+    match call.name() {
+        Some(name) if matches!(name.as_str(), "." | "..") => Err(ApiError::not_found(format!(
+            "invalid name `{name}`: must start with a letter or digit"
+        ))),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// Decodes an error response.

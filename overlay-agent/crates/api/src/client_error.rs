@@ -32,7 +32,7 @@ pub enum ClientError {
     Broken {
         socket: PathBuf,
         #[source]
-        source: hyper::Error,
+        source: io::Error,
     },
     #[error("unexpected response from the agent at {}", socket.display())]
     NotUnderstood {
@@ -45,11 +45,6 @@ pub enum ClientError {
         what: &'static str,
         length: usize,
         limit: usize,
-    },
-    #[error("BUG: could not build the request")]
-    Request {
-        #[source]
-        source: hyper::http::Error,
     },
     /// The agent responded with an error.
     #[error(transparent)]
@@ -67,7 +62,7 @@ impl ClientError {
             }
             Self::NotUnderstood { .. } => Some(crate::VERSION_HELP.to_owned()),
             Self::Refused(error) => error.help.clone(),
-            Self::Connect { .. } | Self::TooLong { .. } | Self::Request { .. } => None,
+            Self::Connect { .. } | Self::TooLong { .. } => None,
         }
     }
 }

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::{Stream, stream};
-use http_body_util::BodyExt;
+use overlay_model::root_cause;
+use reqwest::Response;
 
-use super::{ClientError, connection::Exchange, types::Event};
+use super::{ClientError, types::Event};
 
 struct Lines {
-    exchange: Exchange,
+    response: Response,
     socket: PathBuf,
     /// Received, but not yet a whole line.
     buffer: BytesMut,
@@ -17,11 +18,11 @@ struct Lines {
 
 /// Events as they arrive; ends with the first error.
 pub(super) fn read(
-    exchange: Exchange,
+    response: Response,
     socket: PathBuf,
 ) -> impl Stream<Item = Result<Event, ClientError>> + use<> {
     let lines = Lines {
-        exchange,
+        response,
         socket,
         buffer: BytesMut::new(),
     };
@@ -48,16 +49,15 @@ impl Lines {
                 self.buffer.advance(1);
                 return Ok(Some(line));
             }
-            let Some(frame) = self.exchange.response.body_mut().frame().await else {
+            let chunk = self.response.chunk().await;
+            let chunk = chunk.map_err(|error| ClientError::Broken {
+                socket: self.socket.clone(),
+                source: root_cause(&error),
+            })?;
+            let Some(chunk) = chunk else {
                 return Ok(None);
             };
-            let frame = frame.map_err(|source| ClientError::Broken {
-                socket: self.socket.clone(),
-                source,
-            })?;
-            if let Ok(data) = frame.into_data() {
-                self.buffer.extend_from_slice(&data);
-            }
+            self.buffer.extend_from_slice(&chunk);
         }
     }
 }

@@ -10,7 +10,6 @@ pub mod advice;
 mod call;
 pub mod client;
 mod client_error;
-mod connection;
 mod error;
 mod event_lines;
 #[cfg(any(test, feature = "testing"))]

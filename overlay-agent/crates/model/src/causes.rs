@@ -1,10 +1,22 @@
 //! Formats an error and its causes as one line.
 
+use std::io;
+
 /// An error with its causes, the outermost first. System errors appear without their number.
 pub fn chain(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |cause| cause.source());
     let messages = causes.map(|cause| without_errno(&cause.to_string()).to_owned());
     messages.collect::<Vec<_>>().join(": ")
+}
+
+/// A copy of the innermost cause, for libraries whose outer errors tell users nothing. A system error keeps its kind.
+pub fn root_cause(error: &(dyn std::error::Error + 'static)) -> io::Error {
+    let causes = std::iter::successors(Some(error), |cause| cause.source());
+    let root = causes.last().unwrap_or(error);
+    let kind = root
+        .downcast_ref()
+        .map_or(io::ErrorKind::Other, io::Error::kind);
+    io::Error::new(kind, root.to_string())
 }
 
 /// Works on the text, because some errors keep only the message of their cause.
@@ -20,8 +32,6 @@ fn without_errno(message: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use std::io;
-
     use super::*;
 
     #[test]

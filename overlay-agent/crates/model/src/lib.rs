@@ -44,7 +44,7 @@ mod underlay;
 
 pub use backend::{BackendEntry, BackendId, SLOTS, Slots, TaskKey, VipEntry};
 pub use balanced::{Balanced, ServiceChange, Task};
-pub use causes::chain;
+pub use causes::{chain, root_cause};
 pub use cluster::{Claim, ClusterNetwork, ClusterView, Lease, Observed, Roots};
 pub use desired::{Desired, Exact};
 pub use dns_counts::DnsCounts;

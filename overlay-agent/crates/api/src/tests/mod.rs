@@ -106,7 +106,18 @@ async fn names_survive_the_url_whatever_they_are_like() {
     let client = agent.client();
 
     // Some are called like a verb.
-    for name in ["prune", "init", "a.b", "a/b?c=d&e%f ü#"] {
+    for name in [
+        "prune",
+        "init",
+        "all",
+        "a.b",
+        "a/b?c=d&e%f ü#",
+        "../status",
+        "..\\a",
+        "%2e%2e",
+        "...",
+        " a\t\n",
+    ] {
         let verbose = false;
         let name = name.to_owned();
         let request = GetNetwork {
@@ -116,6 +127,18 @@ async fn names_survive_the_url_whatever_they_are_like() {
         assert_eq!(client.send(request).await.unwrap().name, name);
         let refused = client.send(explain(&name, "/&", None)).await.unwrap_err();
         assert_eq!(refusal(refused).error, name + "/&");
+    }
+}
+
+#[tokio::test]
+async fn dots_as_a_name_reach_no_other_path() {
+    let nobody = Client::new(&PathBuf::from("/proc/none"));
+
+    for name in [".", ".."] {
+        let refused = refusal(nobody.send(detach(name, None)).await.unwrap_err());
+
+        assert_eq!(refused.kind, ErrorKind::NotFound);
+        assert!(refused.error.contains(&format!("`{name}`")), "{refused}");
     }
 }
 
@@ -265,8 +288,10 @@ async fn a_missing_agent_is_named_with_the_way_to_start_it() {
 
     let run_dir = directory.path().display();
     assert_eq!(
-        error.to_string(),
-        format!("could not connect to the agent at {run_dir}/agent.sock")
+        overlay_model::chain(&error),
+        format!(
+            "could not connect to the agent at {run_dir}/agent.sock: No such file or directory"
+        )
     );
     let help = format!(
         "start it with `overlay-agent --run-dir {run_dir}`, or use --run-dir to select a running agent"

@@ -1,6 +1,6 @@
 //! `overlay repair`.
 
-use hyper::Method;
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::Call;

@@ -1,6 +1,6 @@
 //! Autolock: managers encrypt their files, and need a key after a restart.
 
-use hyper::Method;
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use super::UnlockKey;

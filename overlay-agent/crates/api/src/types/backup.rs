@@ -3,8 +3,8 @@
 use std::{fmt, net::SocketAddr};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
-use hyper::Method;
 use overlay_model::{Availability, ClusterId, NodeId};
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 

@@ -1,6 +1,6 @@
 //! One line of `overlay doctor`.
 
-use hyper::Method;
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::Call;

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use hyper::Method;
 use overlay_model::MacAddress;
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use super::{EndpointInfo, EndpointOptions};

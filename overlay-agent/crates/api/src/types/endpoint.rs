@@ -2,13 +2,13 @@
 
 use std::{net::IpAddr, path::PathBuf};
 
-use hyper::Method;
 use ipnet::{Ipv4Net, Ipv6Net};
 use overlay_model::{
     Attachment, GatewayChoice, Joining, MacAddress, NamespaceId, PortSpec, PublishedPort,
     ServiceId, SourceCheck, TransitPools, Vni,
     policy::{EndpointPolicy, Rules},
 };
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::{ApiError, Call};

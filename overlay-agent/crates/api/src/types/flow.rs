@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use hyper::Method;
 use overlay_model::rule::Ports;
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::Call;

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use hyper::Method;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use overlay_model::{ClusterNetwork, MacAddress, NetworkId, TaskState, Vni};
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use super::EndpointInfo;

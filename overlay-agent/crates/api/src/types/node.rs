@@ -5,8 +5,8 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-use hyper::Method;
 use overlay_model::{Availability, MacAddress, Member, NodeId, PublishedPort, Role};
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::Call;

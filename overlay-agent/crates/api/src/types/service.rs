@@ -6,12 +6,12 @@ use std::{
     path::PathBuf,
 };
 
-use hyper::Method;
 use ipnet::IpNet;
 use overlay_model::{
     ClusterService, ClusterView, EndpointMode, HealthCheck, NetworkId, PortSpec, Protocol,
     PublishMode, PublishedPort, ServiceId, TaskState,
 };
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use super::{EndpointInfo, EndpointOptions};

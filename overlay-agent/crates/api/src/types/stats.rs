@@ -1,7 +1,7 @@
 //! Counters of the data plane, and of the ports of the control plane.
 
-use hyper::Method;
 use overlay_model::DnsCounts;
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::Call;

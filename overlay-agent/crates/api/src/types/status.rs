@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use hyper::Method;
 use overlay_model::Encap;
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterStatus, EncryptionStatus, NamesStatus};

@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use hyper::Method;
 use ipnet::IpNet;
 use overlay_model::{Availability, NodeId, Role};
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use super::{HostAddress, HostPort, JoinToken, UnlockKey};

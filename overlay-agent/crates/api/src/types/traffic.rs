@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use hyper::Method;
 use overlay_model::{NetworkId, ServiceId, Vni};
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::Call;

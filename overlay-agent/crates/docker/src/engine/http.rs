@@ -2,20 +2,11 @@
 
 use std::path::Path;
 
-use bytes::Bytes;
 use futures_util::{Stream, stream};
-use http_body_util::{BodyExt as _, Full};
-use hyper::{
-    Method, Request,
-    body::Incoming,
-    client::conn::http1,
-    header::{CONTENT_TYPE, HOST},
-};
-use hyper_util::rt::TokioIo;
-use overlay_model::chain;
+use overlay_model::root_cause;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::{Client, Method, Response, header::CONTENT_TYPE, redirect::Policy};
 use serde_json::Value;
-use tokio::{net::UnixStream, task::JoinSet};
 
 use super::EngineError;
 
@@ -27,76 +18,69 @@ pub(super) fn escaped(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
-/// A successful response whose body is still to be read.
-pub(super) struct Response {
-    body: Incoming,
-    /// Dropped, it closes the connection.
-    _connection: JoinSet<()>,
-}
-
-/// Sends a request on a connection of its own, and waits for the head of the response.
+/// Sends a request, and returns a successful response whose body is still to be read.
+///
+/// Each request has a client, and so a connection, of its own. If dockerd closed a pooled one, nobody would know whether it
+/// had carried out the request.
 pub(super) async fn send(
     socket: &Path,
     method: Method,
     target: &str,
     body: Option<Value>,
 ) -> Result<Response, EngineError> {
-    let stream = UnixStream::connect(socket).await;
-    let stream = stream.map_err(|source| EngineError::Unreachable {
-        socket: socket.to_owned(),
-        source,
-    })?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let mut running = JoinSet::new();
-    running.spawn(async move {
-        if let Err(error) = connection.await {
-            // The reader of the response gets an error as well.
-            tracing::debug!(error = chain(&error), "lost the connection to Docker");
-        }
-    });
-    let body = body.map(|body| body.to_string()).unwrap_or_default();
-    let request = Request::builder()
-        .method(method)
-        .uri(target)
-        .header(HOST, "docker")
+    // A URL resolves these segments, even if they are escaped.
+    if target
+        .split(['/', '?'])
+        .any(|part| matches!(part, "." | ".."))
+    {
+        return Err(EngineError::DotsAsName);
+    }
+    let client = Client::builder()
+        .unix_socket(socket)
+        .redirect(Policy::none());
+    let request = client
+        .build()?
+        .request(method, format!("http://docker{target}"))
         .header(CONTENT_TYPE, "application/json")
-        .body(Full::new(Bytes::from(body)))?;
-    let (head, body) = sender.send_request(request).await?.into_parts();
-    let response = Response {
-        body,
-        _connection: running,
+        .body(body.map(|body| body.to_string()).unwrap_or_default());
+    let response = match request.send().await {
+        Err(error) if error.is_connect() => {
+            let (socket, source) = (socket.to_owned(), root_cause(&error));
+            return Err(EngineError::Unreachable { socket, source });
+        }
+        sent => sent?,
     };
-    if head.status.is_success() {
+    if response.status().is_success() {
         return Ok(response);
     }
+    let status = response.status().as_u16();
     let body = response.bytes().await?;
     let json = serde_json::from_slice::<Value>(&body).unwrap_or_default();
     let message = match json["message"].as_str() {
         Some(message) => message.to_owned(),
         None => String::from_utf8_lossy(body.trim_ascii()).into_owned(),
     };
-    let status = head.status.as_u16();
     Err(EngineError::Refused { status, message })
 }
 
-impl Response {
-    pub(super) async fn bytes(self) -> Result<Bytes, EngineError> {
-        Ok(self.body.collect().await?.to_bytes())
-    }
-
-    /// The lines of the body, as they arrive.
-    pub(super) fn lines(self) -> impl Stream<Item = Result<Vec<u8>, EngineError>> {
-        stream::try_unfold((self, Vec::new()), async |(mut response, mut rest)| {
-            loop {
-                if let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
-                    let line: Vec<u8> = rest.drain(..=end).collect();
-                    return Ok(Some((line, (response, rest))));
-                }
-                let Some(frame) = response.body.frame().await else {
-                    return Ok(None);
-                };
-                rest.extend(frame?.data_ref().into_iter().flatten());
+/// The lines of the body, as they arrive.
+pub(super) fn lines(response: Response) -> impl Stream<Item = Result<Vec<u8>, EngineError>> {
+    stream::try_unfold((response, Vec::new()), async |(mut response, mut rest)| {
+        loop {
+            if let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = rest.drain(..=end).collect();
+                return Ok(Some((line, (response, rest))));
             }
-        })
+            let Some(chunk) = response.chunk().await? else {
+                return Ok(None);
+            };
+            rest.extend_from_slice(&chunk);
+        }
+    })
+}
+
+impl From<reqwest::Error> for EngineError {
+    fn from(error: reqwest::Error) -> Self {
+        Self::Failed(root_cause(&error))
     }
 }

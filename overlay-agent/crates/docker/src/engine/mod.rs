@@ -20,7 +20,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt as _, future, stream};
-use hyper::Method;
+use reqwest::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -59,9 +59,9 @@ pub enum EngineError {
     #[error("Docker did not respond within {} seconds", TIMEOUT.as_secs())]
     TimedOut,
     #[error("the request to Docker failed")]
-    Failed(#[from] hyper::Error),
-    #[error("invalid request to Docker")]
-    Invalid(#[from] hyper::http::Error),
+    Failed(#[source] io::Error),
+    #[error("invalid name: Docker has no object that is named `.` or `..`")]
+    DotsAsName,
     #[error("could not read Docker's response")]
     Malformed(#[from] serde_json::Error),
 }
@@ -69,7 +69,7 @@ pub enum EngineError {
 impl EngineError {
     /// Whether the object does not exist.
     pub fn is_not_found(&self) -> bool {
-        matches!(self, Self::Refused { status: 404, .. })
+        matches!(self, Self::Refused { status: 404, .. } | Self::DotsAsName)
     }
 }
 
@@ -242,7 +242,7 @@ impl Engine {
         let socket = self.socket.clone();
         let lines = stream::once(async move {
             let response = http::send(&socket, Method::GET, &target, None).await;
-            response.map(http::Response::lines)
+            response.map(http::lines)
         });
         let lines = lines.try_flatten();
         lines.try_filter_map(|line| future::ok(replies::event(&line)))
@@ -299,10 +299,8 @@ async fn fetch(
     body: Option<Value>,
 ) -> Result<Bytes, EngineError> {
     let whole = async {
-        http::send(socket, method, target, body)
-            .await?
-            .bytes()
-            .await
+        let response = http::send(socket, method, target, body).await?;
+        Ok(response.bytes().await?)
     };
     let reply = timeout(TIMEOUT, whole).await;
     reply.map_err(|_elapsed| EngineError::TimedOut)?

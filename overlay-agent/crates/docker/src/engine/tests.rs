@@ -8,6 +8,7 @@ use axum::{
     Router,
     extract::Query,
     http::{StatusCode, Uri},
+    response::Redirect,
 };
 use futures_util::StreamExt as _;
 use tokio::{net::UnixListener, task::JoinSet};
@@ -33,7 +34,7 @@ async fn docker(uri: Uri, Query(query): Query<BTreeMap<String, String>>) -> (Sta
                     {"Protocol": "tcp", "PublishedPort": 8080, "TargetPort": 80}]}},
             {"ID": "odd", "Spec": {"Name": 7}},
         ]),
-        Some("missing") => {
+        Some("missing" | "start") => {
             let reply = json!({"message": uri.path()});
             return (StatusCode::INTERNAL_SERVER_ERROR, reply.to_string());
         }
@@ -78,7 +79,53 @@ async fn an_older_docker_is_asked_for_its_own_version() {
 
     let path = "/v1.41/networks/missing";
     assert!(refused.to_string().ends_with(path), "{refused}");
-    assert_eq!(escaped("../a?b"), "..%2Fa%3Fb");
+}
+
+#[tokio::test]
+async fn a_name_never_leads_to_another_path() {
+    let directory = tempfile::tempdir().unwrap();
+    let (engine, _server) = connect(directory.path()).await;
+
+    for (name, sent) in [
+        ("../a?b#", "..%2Fa%3Fb%23"),
+        ("%2e%2e", "%252e%252e"),
+        ("..\\a", "..%5Ca"),
+    ] {
+        let id = ContainerId::new(name);
+        let refused = engine.start(&id).await.unwrap_err().to_string();
+        let path = format!("/v1.41/containers/{sent}/start");
+        assert!(refused.ends_with(&path), "{refused}");
+    }
+    for name in [".", ".."] {
+        assert!(engine.container(name).await.unwrap_err().is_not_found());
+        assert!(engine.network(name).await.unwrap().is_none());
+    }
+}
+
+#[tokio::test]
+async fn a_redirect_is_not_followed() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("docker.sock");
+    let moved = Router::new().fallback(async || Redirect::permanent("/elsewhere"));
+    let mut server = JoinSet::new();
+    server.spawn(axum::serve(UnixListener::bind(&path).unwrap(), moved).into_future());
+
+    let error = Engine::connect(&path).await.unwrap_err();
+
+    assert!(
+        matches!(error, EngineError::Refused { status: 308, .. }),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn a_missing_docker_is_named_with_the_cause() {
+    let error = Engine::connect(Path::new("/proc/none")).await.unwrap_err();
+
+    assert_eq!(
+        overlay_model::chain(&error),
+        "could not connect to Docker at /proc/none: No such file or directory"
+    );
 }
 
 #[tokio::test]
