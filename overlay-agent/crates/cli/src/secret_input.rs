@@ -41,7 +41,7 @@ pub(crate) fn first_line(input: impl BufRead, what: &str) -> Result<String, Stri
         // The other half of the line's end in UTF-16.
         line.pop_if(|byte| *byte == 0);
     }
-    let line = overlay_files::decode(line.to_vec()).map(Zeroizing::new);
+    let line = overlay_files::decode(&line).map(Zeroizing::new);
     let line =
         line.map_err(|error| format!("could not read the {what} from standard input: {error}"))?;
     match line.trim() {

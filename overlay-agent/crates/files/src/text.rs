@@ -1,4 +1,4 @@
-//! Reads text files in any common form: with a byte order mark, in UTF-16, or with other systems' line endings.
+//! Reads text files in UTF-8, or in UTF-16 with a byte order mark, with any system's line endings.
 
 use std::{
     fs::File,
@@ -6,11 +6,10 @@ use std::{
     path::Path,
 };
 
+use encoding_rs::{Encoding, UTF_8};
+
 /// The byte order mark.
 const MARK: char = '\u{feff}';
-
-/// What Windows-1252 has at the bytes 0x80 to 0x9f.
-const WINDOWS: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
 /// Why a file cannot be read as text, and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -21,27 +20,18 @@ pub enum TextError {
     Directory,
     #[error("the file exceeds {limit} bytes; check that it is the right file")]
     TooLarge { limit: u64 },
-    /// Another encoding, probably Windows-1252.
-    #[error(
-        "line {line}, column {column}: byte {byte:#04x} (`{character}` in Windows-1252) is not valid UTF-8; save \
-         the file as UTF-8"
-    )]
-    NotUtf8 {
+    #[error("line {line}, column {column}: invalid {encoding}; save the file as UTF-8")]
+    Encoding {
         /// The line, counted from 1.
         line: usize,
         /// The character in this line, counted from 1.
         column: usize,
-        /// The first byte that is not UTF-8.
-        byte: u8,
-        /// What Windows-1252 means by it.
-        character: char,
+        /// What the byte order mark names, or else UTF-8.
+        encoding: &'static str,
     },
-    #[error("line {line}: invalid UTF-16; save the file as UTF-8")]
-    DamagedUtf16 {
-        /// The line, counted from 1.
-        line: usize,
-    },
-    #[error("not a text file: line {line} contains a NUL byte")]
+    #[error(
+        "line {line} contains a NUL byte, as UTF-16 and UTF-32 do; if this is text, save the file as UTF-8"
+    )]
     NotText {
         /// The line, counted from 1.
         line: usize,
@@ -67,22 +57,29 @@ pub fn read_text(path: &Path, limit: u64) -> Result<String, TextError> {
     if bytes.len() as u64 > limit {
         return Err(TextError::TooLarge { limit });
     }
-    decode(bytes)
+    decode(&bytes)
 }
 
 /// Turns the bytes of a text file into text, as [`read_text`] does.
 ///
 /// # Errors
 /// The line, the cause and the remedy.
-pub fn decode(bytes: Vec<u8>) -> Result<String, TextError> {
-    let mut text = match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        // Some programs write no mark: the first character of our files is always ASCII.
-        [1..=u8::MAX, 0, ..] => utf16(&bytes, u16::from_le_bytes)?,
-        [0, 1..=u8::MAX, ..] => utf16(&bytes, u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes).map_err(|error| not_utf8(error.as_bytes()))?,
-    };
+pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
+    let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
+    let (text, is_malformed) = encoding.decode_without_bom_handling(&bytes[mark..]);
+    if is_malformed {
+        let valid = text
+            .split(char::REPLACEMENT_CHARACTER)
+            .next()
+            .unwrap_or_default();
+        let last_line = valid.rsplit('\n').next().unwrap_or_default();
+        return Err(TextError::Encoding {
+            line: line_at(valid),
+            column: last_line.chars().count() + 1,
+            encoding: encoding.name(),
+        });
+    }
+    let mut text = text.into_owned();
     if let Some(before) = text.find('\0') {
         let line = line_at(&text[..before]);
         return Err(TextError::NotText { line });
@@ -96,42 +93,6 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, TextError> {
         text = text.replace('\r', "\n");
     }
     Ok(text)
-}
-
-fn utf16(bytes: &[u8], unit: impl Fn([u8; 2]) -> u16) -> Result<String, TextError> {
-    let (pairs, rest) = bytes.as_chunks();
-    let units = pairs.iter().map(|pair| unit(*pair));
-    let mut text = String::with_capacity(pairs.len());
-    for character in char::decode_utf16(units) {
-        let character = character.map_err(|_half| TextError::DamagedUtf16 {
-            line: line_at(&text),
-        })?;
-        text.push(character);
-    }
-    if rest.is_empty() {
-        Ok(text)
-    } else {
-        let line = line_at(&text);
-        Err(TextError::DamagedUtf16 { line })
-    }
-}
-
-/// The place of the first byte that is not UTF-8.
-fn not_utf8(bytes: &[u8]) -> TextError {
-    let chunk = bytes.utf8_chunks().next();
-    let (valid, invalid) = chunk.map_or(("", &[][..]), |chunk| (chunk.valid(), chunk.invalid()));
-    let byte = invalid.first().copied().unwrap_or_default();
-    let character = match byte {
-        0x80..=0x9f => WINDOWS.chars().nth(usize::from(byte - 0x80)),
-        _ => None,
-    };
-    let last_line = valid.rsplit('\n').next().unwrap_or_default();
-    TextError::NotUtf8 {
-        line: line_at(valid),
-        column: last_line.trim_start_matches(MARK).chars().count() + 1,
-        byte,
-        character: character.unwrap_or(char::from(byte)),
-    }
 }
 
 /// The line that comes next behind a text.
@@ -159,19 +120,17 @@ mod tests {
             marked.clone().into(),
             utf16_of(&marked, u16::to_le_bytes),
             utf16_of(&marked, u16::to_be_bytes),
-            utf16_of(TEXT, u16::to_le_bytes),
-            utf16_of(TEXT, u16::to_be_bytes),
         ] {
-            assert_eq!(decode(bytes.clone()).unwrap(), TEXT, "{bytes:x?}");
+            assert_eq!(decode(&bytes).unwrap(), TEXT, "{bytes:x?}");
         }
     }
 
     #[test]
     fn joined_files_and_old_line_ends_are_read() {
-        assert_eq!(decode("\u{feff}a\n\u{feff}b".into()).unwrap(), "a\nb");
-        assert_eq!(decode("a\rb\r".into()).unwrap(), "a\nb\n");
-        assert_eq!(decode(Vec::new()).unwrap(), "");
-        assert_eq!(decode("a \u{feff}b".into()).unwrap(), "a \u{feff}b");
+        assert_eq!(decode("\u{feff}a\n\u{feff}b".as_bytes()).unwrap(), "a\nb");
+        assert_eq!(decode(b"a\rb\r").unwrap(), "a\nb\n");
+        assert_eq!(decode(b"").unwrap(), "");
+        assert_eq!(decode("a \u{feff}b".as_bytes()).unwrap(), "a \u{feff}b");
     }
 
     #[test]
@@ -179,16 +138,23 @@ mod tests {
         for (bytes, message) in [
             (
                 &b"node: a\n# caf\xe9\n"[..],
-                "line 2, column 6: byte 0xe9 (`é` in Windows-1252) is not valid UTF-8",
+                "line 2, column 6: invalid UTF-8",
             ),
-            (b"a: \x80", "line 1, column 4: byte 0x80 (`€`"),
+            (b"a: \x80", "line 1, column 4: invalid UTF-8"),
             (b"one\ntwo\0", "line 2 contains a NUL byte"),
-            (b"\xff\xfea\0\n\0b", "line 2: invalid UTF-16"),
-            (b"\xff\xfea\0\x00\xd8b\0", "line 1: invalid UTF-16"),
+            (b"\xff\xfea\0\n\0b", "line 2, column 1: invalid UTF-16LE"),
+            (
+                b"\xff\xfea\0\x00\xd8b\0",
+                "line 1, column 2: invalid UTF-16LE",
+            ),
+            // UTF-16 without a mark, and UTF-32.
+            (b"a\0:\0", "line 1 contains a NUL byte"),
+            (b"\xff\xfe\0\0a\0\0\0", "line 1 contains a NUL byte"),
         ] {
-            let refused = decode(bytes.to_vec()).unwrap_err().to_string();
+            let refused = decode(bytes).unwrap_err().to_string();
 
             assert!(refused.contains(message), "{refused}");
+            assert!(refused.ends_with("save the file as UTF-8"), "{refused}");
         }
     }
 

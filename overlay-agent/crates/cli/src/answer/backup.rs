@@ -132,7 +132,7 @@ fn original(bytes: Zeroizing<Vec<u8>>) -> Zeroizing<Vec<u8>> {
     if bytes.starts_with(BACKUP) && first_line.is_some_and(|line| !line.ends_with(b"\r")) {
         return bytes;
     }
-    match overlay_files::decode(bytes.to_vec()).map(Zeroizing::new) {
+    match overlay_files::decode(&bytes).map(Zeroizing::new) {
         Ok(text) if text.as_bytes().starts_with(BACKUP) => {
             Zeroizing::new(text.replace("\r\n", "\n").into_bytes())
         }
