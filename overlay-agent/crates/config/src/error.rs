@@ -15,7 +15,7 @@ pub enum SettingsError {
         #[source]
         source: TextError,
     },
-    #[error("could not parse {} (see docs/reference/configuration.md for all keys)", path.display())]
+    #[error("could not parse {}", path.display())]
     Syntax {
         path: PathBuf,
         #[source]
@@ -29,7 +29,7 @@ pub enum SettingsError {
         line: usize,
         what: &'static str,
     },
-    /// One of several errors: an unknown key or a value of the wrong type.
+    /// An unknown or missing key, or a value of the wrong type.
     #[error("{}{}: {text}", path.display(), at(*line))]
     Entry {
         path: PathBuf,

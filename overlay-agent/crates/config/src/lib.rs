@@ -9,6 +9,7 @@ mod dotted;
 mod duration;
 mod encryption;
 mod endpoint;
+mod entries;
 mod error;
 mod load;
 mod locate;
@@ -24,7 +25,6 @@ mod swarm;
 #[cfg(test)]
 mod tests;
 mod text;
-mod tolerant;
 mod typed;
 
 use std::{

@@ -1,7 +1,7 @@
 //! Loads and checks a configuration file.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io,
     path::{Path, PathBuf, absolute},
 };
@@ -14,12 +14,11 @@ use super::{
     Cluster, DEFAULT_FILE, Settings, SettingsError, StaticCluster, datapath, dns, docker, dotted,
     encryption,
     endpoint::{self, EndpointFile},
-    locate::{self, Step},
-    metrics, nesting, network, node, outside,
+    entries::{self, Fault},
+    locate, metrics, nesting, network, node, outside,
     problem::{Location, Problem, ValueError, ValueErrors, names},
     services, swarm,
     text::{self, YamlMistake},
-    tolerant::{self, Fault, Readable},
     typed,
 };
 
@@ -68,62 +67,28 @@ impl Settings {
         data_dir: impl Into<PathBuf>,
         run_dir: impl Into<PathBuf>,
     ) -> Result<Self, SettingsError> {
-        check_nesting(text, path)?;
-        let typed: Option<typed::File> = match expand(text, path)? {
-            None => {
-                serde_yaml::from_str(text).map_err(|source| syntax_error(source, text, path))?
-            }
-            Some(expanded) => {
-                let readable = tolerant::read(text, Some(&expanded));
-                if let Some(fault) = readable.faults.into_iter().next() {
-                    return Err(entry_error(fault, text, path));
-                }
-                Some(readable.file)
-            }
-        };
         let directories = [
             make_absolute(data_dir.into())?,
             make_absolute(run_dir.into())?,
         ];
-        let source = Source { text, path };
-        check_file(typed.unwrap_or_default(), source, directories)
-            .map_err(|mut errors| errors.swap_remove(0))
+        check_text(Source { text, path }, directories).map_err(|mut errors| errors.swap_remove(0))
     }
 
-    /// Finds every error in a configuration file and the files that it names, in the order of their lines. Nothing is
+    /// Finds the errors in a configuration file and the files that it names, in the order of their lines. Nothing is
     /// started.
     ///
     /// # Errors
-    /// All of them, at least one.
+    /// At least one. After a value of a wrong type or a missing key, nothing more is checked.
     pub fn check(path: &Path) -> Result<Self, Vec<SettingsError>> {
         let text = text::configuration(path).map_err(|source| {
             let path = path.to_owned();
             vec![SettingsError::Read { path, source }]
         })?;
-        check_nesting(&text, path).map_err(|error| vec![error])?;
-        if let Err(error) = serde_yaml::from_str::<IgnoredAny>(&text) {
-            return Err(vec![syntax_error(error, &text, path)]);
-        }
-        let expanded = expand(&text, path).map_err(|error| vec![error])?;
-        let Readable {
-            file,
-            faults,
-            left_out,
-        } = tolerant::read(&text, expanded.as_deref());
-        let faults = faults.into_iter().map(|it| entry_error(it, &text, path));
-        let mut errors: Vec<SettingsError> = faults.collect();
         let directories = [PathBuf::new(), PathBuf::new()];
-        let source = Source { text: &text, path };
-        match check_file(file, source, directories) {
-            Ok(settings) if errors.is_empty() => return Ok(settings),
-            Ok(_) => {}
-            Err(more) => {
-                let more = more.into_iter();
-                errors.extend(more.filter(|error| !is_caused_by(error, &left_out, &text)));
-            }
-        }
-        errors.sort_by_key(|error| (error.line().is_none(), error.line()));
-        Err(errors)
+        check_text(Source { text: &text, path }, directories).map_err(|mut errors| {
+            errors.sort_by_key(|error| (error.line().is_none(), error.line()));
+            errors
+        })
     }
 }
 
@@ -133,24 +98,27 @@ struct Source<'a> {
     path: &'a Path,
 }
 
-/// Whether there is an error only because an entry with an error was left out.
-fn is_caused_by(error: &SettingsError, left_out: &BTreeSet<locate::Path>, text: &str) -> bool {
-    let (SettingsError::Invalid { source, .. } | SettingsError::InvalidLine { source, .. }) = error
-    else {
-        return false;
+/// The settings, or at least one error. Unknown keys come first, because a misspelt key causes other errors.
+fn check_text(
+    source: Source<'_>,
+    directories: [PathBuf; 2],
+) -> Result<Settings, Vec<SettingsError>> {
+    let Source { text, path } = source;
+    check_nesting(text, path).map_err(|error| vec![error])?;
+    let expanded = expand(text, path).map_err(|error| vec![error])?;
+    let (file, faults) = entries::read(text, expanded.as_deref());
+    let faults = faults.into_iter().map(|it| entry_error(it, text, path));
+    let Some(file) = file else {
+        return Err(match serde_yaml::from_str::<IgnoredAny>(text) {
+            Ok(_) => faults.collect(),
+            Err(error) => vec![syntax_error(error, text, path)],
+        });
     };
-    let (list, name) = if let Problem::NoNetwork { name, .. } = &**source {
-        ("networks", Some(name))
-    } else if let Problem::NotANode { name, .. } = &**source {
-        ("nodes", Some(name))
-    } else if let Problem::NoNodes = &**source {
-        ("nodes", None)
-    } else {
-        return false;
-    };
-    let list = [Step::Key("cluster".to_owned()), Step::Key(list.to_owned())];
-    let is_out = left_out.iter().any(|path| list.starts_with(path));
-    is_out || name.is_some_and(|name| locate::names_in(text, &list).contains(name))
+    match check_file(file, source, directories) {
+        Ok(settings) if faults.len() == 0 => Ok(settings),
+        Ok(_) => Err(faults.collect()),
+        Err(more) => Err(faults.chain(more).collect()),
+    }
 }
 
 fn check_nesting(text: &str, path: &Path) -> Result<(), SettingsError> {
@@ -265,7 +233,7 @@ fn check_file(
     let files = read_endpoint_files(nodes, source.path, &mut errors);
     let mut invalid = ValueErrors::default();
     let settings = check(typed, node, source.path, &files, directories, &mut invalid);
-    let refused = invalid.into_vec().into_iter().take(tolerant::MOST);
+    let refused = invalid.into_vec().into_iter().take(entries::MOST);
     errors.extend(refused.map(|error| with_line(error, source)));
     match settings {
         Some(settings) if errors.is_empty() => Ok(settings),

@@ -9,7 +9,7 @@ use serde::{
 };
 
 /// One step from a value to a part of it.
-#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Step {
     /// The value of a key.
     Key(String),
@@ -40,6 +40,15 @@ pub(super) fn line_of(text: &str, path: &[Step]) -> Option<usize> {
     dotted.or_else(|| find(path))
 }
 
+/// A path as messages write it, like `cluster.nodes[0].blocks`.
+pub(super) fn key_of(path: &[Step]) -> String {
+    let steps = path.iter().map(|step| match step {
+        Step::Key(key) => format!(".{key}"),
+        Step::Item(index) => format!("[{index}]"),
+    });
+    steps.collect::<String>().trim_start_matches('.').to_owned()
+}
+
 /// The path of a key as messages write it, like `cluster.nodes[a].blocks.blue`. Items are named by their `name`, or by
 /// their number.
 pub(super) fn path_of(text: &str, key: &str) -> Path {
@@ -66,7 +75,7 @@ pub(super) fn path_of(text: &str, key: &str) -> Path {
 }
 
 /// The names of the items of a list.
-pub(super) fn names_in(text: &str, list: &[Step]) -> Vec<String> {
+fn names_in(text: &str, list: &[Step]) -> Vec<String> {
     let names = Names { path: list };
     let found = names.deserialize(serde_yaml::Deserializer::from_str(text));
     found.unwrap_or_default()

@@ -79,11 +79,14 @@ pub(super) fn mistake(text: &str, line: Option<usize>) -> Option<YamlMistake> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Settings, SettingsError};
 
     fn found(text: &str) -> Option<(usize, &'static str)> {
-        let error = serde_yaml::from_str::<crate::typed::File>(text).unwrap_err();
-        let mistake = mistake(text, error.location().map(|location| location.line()))?;
-        Some((mistake.line, mistake.what.split(' ').next().unwrap()))
+        let error = Settings::parse(text, Path::new("agent.yaml"), "/data", "/run").unwrap_err();
+        let SettingsError::YamlMistake { line, what, .. } = error else {
+            return None;
+        };
+        Some((line, what.split(' ').next().unwrap()))
     }
 
     #[test]

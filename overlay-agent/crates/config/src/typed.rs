@@ -2,7 +2,8 @@
 //!
 //! The comment of each key is its text in docs/reference/configuration.md, to which its links are relative.
 //!
-//! Values that need a detailed error message are kept as text or wide numbers here.
+//! Values that need a detailed error message are kept as text or wide numbers here. Read these types only
+//! through [`super::entries`], which reports unknown keys.
 
 #![expect(clippy::doc_markdown, reason = "the comments are the manual's text")]
 
@@ -17,7 +18,6 @@ use serde::{
 use super::encryption::Keys;
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct File {
     /// The name of this host. In a static cluster, it must be one of the names in `cluster.nodes`. In a cluster with managers, this
     /// is the name that the other nodes show for this host. In such a cluster, several hosts can have the same name, and a new name
@@ -65,7 +65,7 @@ pub(super) struct File {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub(super) struct Datapath {
     /// Which component encapsulates packets in VXLAN. `native`: the eBPF program. `device`: the kernel's vxlan device; with this
     /// value, small packets are slower than with Docker's driver. `auto`: the eBPF program, if the kernel and the underlay device
@@ -92,7 +92,7 @@ pub(super) struct Datapath {
     ///
     /// Default: `4789`
     pub(super) port: Option<u64>,
-    /// The sizes of the eBPF maps, from 1 to 16777216 entries each. `overlay status` shows how full the maps are. The sizes are
+    /// The sizes of the eBPF maps, from 1 to 16777216 entries each. `overlay status --all` shows how full the maps are. The sizes are
     /// fixed while the agent runs. After you change a size, the agent moves the entries to a map of the new size at its next start.
     /// If `flows` is too small for its entries, the connections that have been idle for longest are lost. If any other map is too
     /// small, the agent does not start, and the eBPF programs that are already loaded keep running.
@@ -100,7 +100,7 @@ pub(super) struct Datapath {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub(super) struct Limits {
     /// The maximum number of IP addresses of endpoints on this host. A dual-stack endpoint takes two entries.
     ///
@@ -149,7 +149,7 @@ pub(super) struct Limits {
     /// The size of the driver's own conntrack table. A connection through a service takes two entries. Any other connection takes
     /// one entry for each container in the connection that has a network policy. An established connection is never evicted. A
     /// single container or published port can use at most four fifths of the table. As the table fills up, the container or
-    /// published port with the most entries is the first to have its new connections refused (`table-full`). `overlay status` shows
+    /// published port with the most entries is the first to have its new connections refused (`table-full`). `overlay status --all` shows
     /// which container or port that is.
     ///
     /// Default: `524288`
@@ -163,7 +163,7 @@ pub(super) struct Limits {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub(super) struct Events {
     /// The sampling rate. With `100`, `overlay monitor` shows one in 100 dropped packets for each reason. With `0`, it shows none.
     /// `overlay stats` always counts every dropped packet.
@@ -173,7 +173,7 @@ pub(super) struct Events {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub(super) struct Outside {
     /// Whether containers have outbound access, which requires `nft` (on Debian, the package `nftables`). Containers get a default
     /// route through their network's gateway, unless the network is internal. If a container already has a default route, that route
@@ -204,7 +204,7 @@ pub(super) struct Outside {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub(super) struct Encryption {
     /// The agent's packet mark (fwmark), from `0x01000000` to `0xff000000`, with only the highest byte set. The agent reserves the
     /// highest byte of the mark, so no other software on the host may use that byte. The value can differ between nodes.
@@ -224,7 +224,7 @@ pub(super) struct Encryption {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub(super) struct Services {
     /// Socket load balancing, which chooses a task when a process connects or sends a datagram. If the key is not set, socket load
     /// balancing is used when a container connects to a published port of its own node. With `true`, it is also used for virtual
@@ -258,7 +258,7 @@ pub(super) struct Services {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub(super) struct Dns {
     /// Whether the agent answers DNS queries.
     ///
@@ -289,7 +289,7 @@ pub(super) struct Dns {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub(super) struct Metrics {
     /// The address on which the agent serves metrics, such as `127.0.0.1:9469`, or `":9469"` for all IPv4 addresses. The default
     /// port is 9469. Anyone who can reach the address can read the metrics.
@@ -308,7 +308,7 @@ pub(super) enum Scope {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub(super) struct Docker {
     /// Whether the agent acts as a network driver for Docker. The package's systemd unit `overlay-docker.socket` enables the driver
     /// regardless of this key.
@@ -337,7 +337,7 @@ pub(super) struct Docker {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub(super) struct Timeouts {
     /// The timeout for open TCP connections.
     ///
@@ -362,7 +362,7 @@ pub(super) struct Timeouts {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub(super) struct Cluster {
     /// Where the agent learns about hosts and networks. `swarm`: from the managers. `static`: from this file.
     ///
@@ -411,7 +411,6 @@ pub(super) enum Mode {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct Node {
     /// The host's name, which must be unique. It consists of 1 to 64 letters, digits, `-`, `_` and `.`, and starts with a letter or
     /// a digit.
@@ -443,7 +442,6 @@ pub(super) struct Node {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct Endpoint {
     /// The network to which the address belongs.
     ///
@@ -462,7 +460,6 @@ pub(super) struct Endpoint {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct Network {
     /// The network's name, which must be unique. It consists of 1 to 64 letters, digits, `-`, `_` and `.`, and starts with a letter
     /// or a digit.

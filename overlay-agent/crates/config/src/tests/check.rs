@@ -16,7 +16,7 @@ cluster:
   networks:
     - {name: blue, vni: 4096, subnets: [10.1.0.0/24]}
     - {name: red, vni: 0, subnets: [10.2.0.1/24]}
-    - {name: pink, vni: many, subnets: [10.3.0.0/24]}
+    - {name: pink, vni: 7, subnets: [10.3.0.0/24], intern: true}
 ";
 
 fn errors(text: &[u8]) -> Vec<String> {
@@ -41,8 +41,26 @@ fn every_error_is_found_with_its_line_and_none_that_only_follows() {
         "agent.yaml, line 8: cluster.nodes[b].address: `192.0.2` is not a valid IP address",
         "agent.yaml, line 12: cluster.networks[red].vni: invalid VNI 0",
         "agent.yaml, line 12: cluster.networks[red].subnets: 10.2.0.1/24 has host bits set",
-        "agent.yaml, line 13: cluster.networks[2].vni: invalid type: string \"many\"",
+        "agent.yaml, line 13: cluster.networks[2]: unknown field `intern`, expected one of `name`,",
         "k, line 2: invalid endpoint `blue`",
+    ];
+    assert_eq!(found.len(), expected.len(), "{found:#?}");
+    for (found, expected) in found.iter().zip(expected) {
+        assert!(found.starts_with(expected), "{found}");
+    }
+}
+
+#[test]
+fn a_wrong_type_ends_the_check() {
+    let text =
+        "nod: a\nevents: {x: {y: 1}}\ndatapath.port: 99999\n\ndns.ttl: long\ndns.port: high\n";
+
+    let found = errors(text.as_bytes());
+
+    let expected = [
+        "agent.yaml, line 1: unknown field `nod`, expected one of `node`,",
+        "agent.yaml, line 2: events: unknown field `x`, expected `sample`",
+        "agent.yaml, line 5: dns.ttl: invalid type: string \"long\", expected u64",
     ];
     assert_eq!(found.len(), expected.len(), "{found:#?}");
     for (found, expected) in found.iter().zip(expected) {

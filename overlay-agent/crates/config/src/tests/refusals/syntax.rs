@@ -8,9 +8,7 @@ fn an_unknown_key() {
     misread(
         &with("address: 192.0.2.1", "adress: 192.0.2.1"),
         &[
-            "could not parse agent.yaml (see docs/reference/configuration.md for all keys)",
-            "cluster.nodes[0]: unknown field `adress`, expected one of `name`, `address`",
-            "line 7",
+            "agent.yaml, line 7: cluster.nodes[0]: unknown field `adress`, expected one of `name`, `address`",
         ],
     );
     misread(&with("node: a", "nod: a"), &["unknown field `nod`"]);
