@@ -328,6 +328,6 @@ fn whoever_fills_the_table_is_refused_and_named() {
         let said = host.output(&["doctor"]).expect("a report");
         said.contains("gets no new connections: busy in blue has")
     });
-    let status = host.overlay(&["status"]).expect("a status");
+    let status = host.overlay(&["status", "--all"]).expect("a status");
     assert!(status.contains("busy in blue"), "{status}");
 }

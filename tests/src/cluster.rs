@@ -163,8 +163,8 @@ impl Drop for Pair {
             return;
         }
         for host in [&self.a, &self.b] {
-            for question in ["stats", "doctor", "status"] {
-                let output = host.overlay(&[question]);
+            for question in ["stats", "doctor", "status --all"] {
+                let output = host.overlay(&question.split(' ').collect::<Vec<_>>());
                 let output = output.unwrap_or_else(|error| format!("{error:#}"));
                 drop(writeln!(
                     stderr(),

@@ -354,7 +354,7 @@ impl Drop for Swarm {
         }
         for host in &self.hosts {
             for question in [
-                &["status"][..],
+                &["status", "--all"][..],
                 &["stats"],
                 &["node", "ls"],
                 &["network", "ls"],

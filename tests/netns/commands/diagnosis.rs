@@ -23,7 +23,7 @@ fn status_tells_what_the_agent_is_and_has() {
     let single = Single::start().expect("a host");
 
     let status = single.a.overlay_json(&["status"]).expect("a status");
-    let text = single.a.overlay(&["status"]).expect("text");
+    let text = single.a.overlay(&["status", "--all"]).expect("text");
 
     for (key, value) in [
         ("node", "a"),

@@ -88,7 +88,6 @@ pub(super) async fn answer(
     format: Option<&str>,
     stdout: Stdout,
 ) -> anyhow::Result<Answer> {
-    let is_short = |all: bool| stdout != Stdout::Pipe && !all;
     // `graph` has its own formats.
     let (drawing, format) = if matches!(verb, Verb::Graph { .. }) {
         (format, None)
@@ -118,10 +117,10 @@ pub(super) async fn answer(
         Verb::Swarm(verb) => swarm::swarm(client, verb, &format).await?,
         Verb::Status { all } => {
             let status = client.send(GetStatus { verbose: true }).await?;
-            let text = if is_short(all) {
-                output::short_status
-            } else {
+            let text = if all {
                 output::status
+            } else {
+                output::short_status
             };
             output::document(&status, &format, text)?.into()
         }
@@ -135,7 +134,7 @@ pub(super) async fn answer(
         }
         Verb::Stats { all } => {
             let mut stats = client.send(GetStats {}).await?;
-            if is_short(all) && matches!(format, Format::Table) {
+            if stdout != Stdout::Pipe && !all && matches!(format, Format::Table) {
                 stats.walks.retain(|path| path.packets > 0);
             }
             output::document(&stats, &format, |stats| output::stats(stats, all))?.into()

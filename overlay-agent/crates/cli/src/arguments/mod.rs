@@ -120,7 +120,7 @@ pub(super) enum Verb {
     /// Display the status of the cluster and this node
     #[command(after_help = examples::STATUS)]
     Status {
-        /// Also show counters and eBPF maps (default if the output is not a terminal)
+        /// Also show counters and eBPF maps
         #[arg(short, long)]
         all: bool,
     },

@@ -66,7 +66,7 @@ MAP    ENTRIES  CAPACITY  MEMORY
 ROUTE  1        65536     7.0 MiB
 ";
     let line = "status --format {{.Encap}}/{{.Audit.Runs}}";
-    assert_printed(&agent, [("status", printed), (line, "native/12\n")]).await;
+    assert_printed(&agent, [("status --all", printed), (line, "native/12\n")]).await;
     assert_eq!(json(&agent, "status").await["attach"], "tcx");
     assert_eq!(agent.asked(), ["GET /status?verbose=true"; 3]);
 }
@@ -97,7 +97,7 @@ Run `overlay status --all` for counters and eBPF maps.
 "
     );
     assert_eq!(
-        on_terminal(&agent, "status --all").await,
+        on_terminal(&agent, "status").await,
         text(&agent, "status").await
     );
 }
@@ -109,7 +109,7 @@ async fn status_tells_of_the_cluster() {
     status["cluster"] = cluster();
     let agent = replying::<GetStatus>(status.clone());
 
-    let output = text(&agent, "status").await;
+    let output = text(&agent, "status --all").await;
 
     let first = "3 nodes, 1 down · 1 manager, leader a · 7 networks · 4 services, 1 degraded\n\n";
     assert!(output.starts_with(first), "{output}");
@@ -139,7 +139,7 @@ MAP "
     status["maps"] = json!([]);
     status["how_to_join"] = json!("create a network");
     let alone = replying::<GetStatus>(status);
-    let output = text(&alone, "status").await;
+    let output = text(&alone, "status --all").await;
     let first = "not part of a cluster: create a network\n\n";
     assert!(output.starts_with(first), "{output}");
     assert!(output.contains("\nNode:           a\n"), "{output}");
