@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use overlay_model::{NodeId, RequestId, Role, chain, policy};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{
     Manager, ManagerReply, ManagerRequest, TrustError, begin, identifiers,
@@ -29,11 +29,6 @@ use crate::{
     },
     state::{Autolock, Change, Command, CreateNetwork, Reply, State, Times, Trust, ViewUpdate},
 };
-
-/// How often a manager checks whether it is out of touch with the others, and after how many such checks in a row it
-/// sends its watchers to them.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const OUT_OF_TOUCH: u32 = 5;
 
 /// The leader hears from every manager several times within this time.
 const RECENT: Duration = Duration::from_secs(2);
@@ -247,15 +242,6 @@ impl Manager {
             .unwrap_or(super::leader::SCHEDULE.rotate_keys)
     }
 
-    /// Completes when this manager has not been [current](Self::is_current) for longer than an election may take.
-    async fn out_of_touch(&self) {
-        let mut looks = 0;
-        while looks < OUT_OF_TOUCH {
-            sleep(CHECK_INTERVAL).await;
-            looks = if self.is_current() { 0 } else { looks + 1 };
-        }
-    }
-
     /// Waits a limited time until this manager has reached a watcher's index.
     async fn has_caught_up(&self, index: u64) -> bool {
         let mut applied = self.consensus.applied();
@@ -459,7 +445,7 @@ impl Managers for Manager {
                 }
                 tokio::select! {
                     changed = applied.changed() => changed.ok()?,
-                    () = manager.out_of_touch() => return None,
+                    () = manager.out_of_touch.notified() => return None,
                 }
             },
         );

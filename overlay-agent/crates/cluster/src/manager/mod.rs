@@ -17,6 +17,7 @@ mod machine;
 mod managers;
 mod occupancy;
 mod request;
+mod touch;
 mod trust;
 mod worker_networks;
 
@@ -67,6 +68,8 @@ pub struct Manager {
     creating: Arc<Mutex<()>>,
     /// Notified when a node asks for an address that is leased to one which does not answer.
     contested: Arc<Notify>,
+    /// Notified every second while the watchers should go to other managers.
+    out_of_touch: Arc<Notify>,
     /// The last node that knew a later state than this leader, and when.
     ahead: Arc<parking_lot::Mutex<Option<(NodeId, Instant)>>>,
 }
@@ -84,6 +87,7 @@ impl Manager {
             leasing: Arc::default(),
             creating: Arc::default(),
             contested: Arc::default(),
+            out_of_touch: Arc::default(),
             ahead: Arc::default(),
         }
     }

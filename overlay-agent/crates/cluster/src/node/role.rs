@@ -10,6 +10,7 @@
 
 use std::{collections::BTreeSet, future::pending, sync::Arc};
 
+use futures_util::future::join;
 use overlay_model::{Role, chain};
 use tokio::{
     task::JoinSet,
@@ -314,10 +315,10 @@ impl ManagerRole {
         let cancel = CancellationToken::new();
         let mut tasks = JoinSet::new();
         tasks.spawn(server.serve(listener, cancel.clone()));
-        let leader_tasks = manager::run_leader_tasks(manager.clone());
-        let leader_tasks = cancel.clone().run_until_cancelled_owned(leader_tasks);
+        let (own, ending) = (manager.clone(), cancel.clone());
         tasks.spawn(async move {
-            leader_tasks.await;
+            let periodic = join(manager::run_leader_tasks(own.clone()), own.check_touch());
+            ending.run_until_cancelled(periodic).await;
         });
         self.running = Some(Running {
             consensus,

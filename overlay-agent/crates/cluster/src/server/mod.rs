@@ -55,7 +55,7 @@ pub use headers::{
 pub use limits::Limits;
 pub use managers::{Caller, Changes, Joining, Managers, MemberStatus, Privilege};
 pub use path::Path;
-use tokio::sync::watch::Receiver;
+use tokio::{sync::watch::Receiver, time::Instant};
 pub use wire::{
     Health, Host, Indexed, JoinRequest, Joined, Numbered, ReleaseRequest, Released, Relocated,
     RenewRequest, Renewed, TypedToken,
@@ -73,6 +73,7 @@ pub struct Server<M> {
     clock: Clock,
     limits: Limits,
     counters: Arc<Counters>,
+    started: Instant,
 }
 
 impl<M: Managers> Server<M> {
@@ -85,6 +86,7 @@ impl<M: Managers> Server<M> {
             clock,
             limits,
             counters: Arc::default(),
+            started: Instant::now(),
         }
     }
 

@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 use axum::body::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use serde::Serialize;
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::time::{Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::CancellationToken;
 
 use super::{Changes, Managers, Peer, Route, Server, wire::Line};
@@ -28,8 +28,10 @@ pub(super) fn lines<M: Managers>(
     changes: Changes<M::Change>,
     cancel: CancellationToken,
 ) -> impl Stream<Item = io::Result<Bytes>> {
-    let mut heartbeat = interval(server.limits.heartbeat);
-    heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // After the first heartbeat, which is due at once, all watchers get theirs together. Waking the process for each of them
+    // would cost more than sending it.
+    let mut heartbeat = interval_at(server.started, server.limits.heartbeat);
+    heartbeat.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let watcher = Watcher {
         server,
         peer,

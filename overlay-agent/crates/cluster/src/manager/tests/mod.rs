@@ -6,10 +6,11 @@ mod growth;
 mod identity;
 mod worker_networks;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::StreamExt as _;
 use overlay_model::{ClusterView, NetworkId, RequestId, Role};
+use tokio::time::timeout;
 
 use super::{
     testing::{alone, bootstrap, host, joining, options},
@@ -332,4 +333,28 @@ async fn a_manager_that_lags_sends_a_watcher_to_another_one() {
 
     assert_eq!(refused.err().unwrap().kind, ErrorKind::Unavailable);
     manager.consensus().shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_ends_only_when_its_manager_has_been_out_of_touch_for_a_while() {
+    let directory = tempfile::tempdir().unwrap();
+    let (manager, _) = founded(&directory).await;
+    let mut changes = manager.watch(NodeId::from_random(0), None).await.unwrap();
+    changes.next().await.unwrap();
+    let mut ends_within = async |seconds| {
+        let next = timeout(Duration::from_secs(seconds), changes.next()).await;
+        next.is_ok_and(|change| change.is_none())
+    };
+
+    let watching = async {
+        assert!(!ends_within(20).await);
+        manager.consensus().shutdown().await;
+        assert!(!ends_within(3).await);
+        assert!(ends_within(3).await);
+    };
+
+    tokio::select! {
+        () = watching => {}
+        () = manager.check_touch() => panic!("the check has ended"),
+    }
 }
