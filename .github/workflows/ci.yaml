@@ -24,7 +24,7 @@ jobs:
       # A job may take five hours, so each suite of the nightly run has its own.
       commands: >-
         ["check --all", "test --full", "test unit --nightly", "test program --nightly", "test netns --nightly", "test engines --nightly",
-        "test upgrade --nightly", "test package --nightly", "test vm --nightly", "test arm64 --nightly", "test cards --nightly"]
+        "test upgrade --nightly", "test vm --nightly", "test arm64 --nightly", "test cards --nightly"]
   advisories:
     if: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
     runs-on: ubuntu-24.04

@@ -2,31 +2,16 @@ has_systemd() {
     [ -d /run/systemd/system ]
 }
 
-# A rule of udev acts only after ESP has been loaded. A `softdep` would override `install esp4 /bin/false`.
-offload_esp() {
-    mkdir -p /etc/udev/rules.d
-    for family in 4 6; do
-        echo "ACTION==\"add\", SUBSYSTEM==\"module\", KERNEL==\"esp$family\", RUN{builtin}+=\"kmod load esp${family}_offload\""
-    done >/etc/udev/rules.d/80-overlay-esp.rules
-}
-
 # GRO of ESP makes encrypted networks faster, but applies to all IPsec of the host.
 offload_esp_unless_in_use() {
     for trace in /sys/module/esp4 /sys/module/esp6 /etc/ipsec.conf /etc/swanctl /etc/strongswan; do
         [ ! -e $trace ] || return 0
     done
-    offload_esp
-}
-
-# Removes the lines of releases before 0.3.0. The file may also have the options of the file system `overlay`.
-replace_softdep() {
-    options=/etc/modprobe.d/overlay.conf
-    line='^softdep esp[46] post: esp[46]_offload$'
-    grep -qs "$line" $options || return 0
-    sed -i --follow-symlinks "/$line/d" $options
-    [ -s $options ] || rm $options
-    offload_esp
-    echo "overlay: removed 'softdep' lines from $options, which let blocked ESP modules load; see the changelog." >&2
+    # A rule of udev acts only after ESP has been loaded. A `softdep` would override `install esp4 /bin/false`.
+    mkdir -p /etc/udev/rules.d
+    for family in 4 6; do
+        echo "ACTION==\"add\", SUBSYSTEM==\"module\", KERNEL==\"esp$family\", RUN{builtin}+=\"kmod load esp${family}_offload\""
+    done >/etc/udev/rules.d/80-overlay-esp.rules
 }
 
 # A plugin with an agent inside would compete with this one. A removal of the package took the plugin with it.
@@ -40,7 +25,20 @@ replace_plugin() {
 # The package stays installed, and systemd keeps trying.
 report_failed_start() {
     echo "overlay: the agent cannot start on this host: $(cat /run/overlay/start-error 2>/dev/null || echo "see 'journalctl -u overlay-agent'")" >&2
-    echo "overlay: it starts by itself once that is fixed. Docker's other networks are not affected." >&2
+    echo "overlay: fix that, and it starts by itself. Docker's other networks are not affected." >&2
+}
+
+# The last line of an installation. $1 is the unit.
+report_next_step() {
+    if ! has_systemd || ! systemctl --quiet is-active "$1"; then
+        echo "overlay: next, start overlay-agent, and run 'overlay doctor'." >&2
+    elif [ -d /var/lib/overlay/endpoints ]; then
+        echo "overlay: next, run 'overlay doctor' to check this node." >&2
+    elif command -v docker >/dev/null; then
+        echo "overlay: next, run 'overlay setup' on every node of Docker Swarm." >&2
+    else
+        echo "overlay: next, run 'overlay swarm init' to form a cluster, or 'overlay swarm join' to join one." >&2
+    fi
 }
 
 # firewalld drops its whole configuration if a zone, a policy or another service names a service that is gone.

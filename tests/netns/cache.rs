@@ -136,7 +136,7 @@ fn containers_do_not_inherit_big_tcp_but_may_have_it() {
     assert_eq!(link.ipv4_aggregate, 64 << 10);
     socket
         .set_ipv4_aggregate(link.ifindex, BIG)
-        .expect("as from 0.4.0");
+        .expect("BIG TCP in the container");
     let (one, two) = (pair.one.v4().into(), pair.two.v4().into());
     let servers = [
         (pair.one.namespace(), one),

@@ -66,9 +66,6 @@ const RUNNING: &str =
 const OFFLOADS_ESP: &str =
     "test -d /sys/module/esp4 || grep esp4_offload /etc/udev/rules.d/80-overlay-esp.rules";
 
-/// Where administrators keep the options of the file system `overlay`, and where 0.2.0 wrote `softdep` lines.
-const MODULE_OPTIONS: &str = "/etc/modprobe.d/overlay.conf";
-
 /// Succeeds if systemd has nothing to say about the units.
 const VERIFY: &str = "said=$(systemd-analyze verify --man=no overlay-agent.service overlay-docker.socket \
     overlay-standby.service run-overlay-bpf.mount 2>&1); \
@@ -196,7 +193,9 @@ fn a_host_lives_with_the_debian_package_from_its_installation_to_its_purge() {
     hosts.await_success(0, ALL_READY);
     hosts.sh(LAST, PURGE);
     assert_eq!(hosts.new_files(LAST, &before, &[]), [""; 0]);
-    hosts.sh(LAST, APT.install);
+    let said = hosts.sh(LAST, &format!("{} 2>&1", APT.install));
+    assert_eq!(said.matches("overlay: next, run").count(), 1, "{said}");
+    assert!(!said.contains('✓'), "{said}");
     hosts.sh(LAST, OFFLOADS_ESP);
     let status = hosts.sh(LAST, "overlay status");
     assert!(status.contains("not part of a cluster"), "{status}");
@@ -263,14 +262,7 @@ fn install_and_upgrade(hosts: &Installations, manager: &Manager) {
     }
     hosts.form_swarm();
     hosts.start_containers();
-    let own = "options overlay metacopy=off";
-    hosts.sh(
-        0,
-        &format!("mkdir -p /etc/modprobe.d; echo '{own}' >>{MODULE_OPTIONS}"),
-    );
     upgrade_under_load(hosts, manager);
-    assert_eq!(hosts.sh(0, &format!("cat {MODULE_OPTIONS}")).trim(), own);
-    hosts.sh(LAST, &format!("test ! -e {MODULE_OPTIONS}"));
 }
 
 /// Every call at Docker's socket would start the agent again.

@@ -1,19 +1,17 @@
 //! The paths of the programs under test.
 
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-
-use crate::process;
 
 /// Environment variable: the directory with the `overlay` and `overlay-agent` to test.
 pub const VARIABLE: &str = "OVERLAY_BINARIES";
 
 /// Environment variable: the directory with those of an earlier release.
 pub const FORMER: &str = "OVERLAY_FORMER_BINARIES";
+
+/// Environment variable: the same for a release from which no running node can be upgraded.
+pub const OUTDATED: &str = "OVERLAY_OUTDATED_BINARIES";
 
 /// Cargo's directory for programs with the same profile as this one.
 const PROFILE: &str = if cfg!(debug_assertions) {
@@ -49,15 +47,18 @@ impl Binaries {
 
     /// The programs of an earlier release, in the directory that [`FORMER`] names.
     pub fn former() -> Result<Self> {
-        let directory = std::env::var_os(FORMER);
-        let directory = directory.with_context(|| format!("{FORMER} is not set"))?;
-        Self::within(Path::new(&directory))
+        Self::named_by(FORMER)
     }
 
-    /// Whether these programs are of a release before 0.`minor`.0.
-    pub fn precede(&self, minor: u32) -> Result<bool> {
-        let version = process::run(Command::new(&self.cli).arg("--version"))?;
-        Ok((1..minor).any(|earlier| version.contains(&format!(" 0.{earlier}."))))
+    /// Those in the directory that [`OUTDATED`] names.
+    pub fn outdated() -> Result<Self> {
+        Self::named_by(OUTDATED)
+    }
+
+    fn named_by(variable: &str) -> Result<Self> {
+        let directory = std::env::var_os(variable);
+        let directory = directory.with_context(|| format!("{variable} is not set"))?;
+        Self::within(Path::new(&directory))
     }
 
     /// The programs in `directory`.

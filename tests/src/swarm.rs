@@ -226,12 +226,7 @@ impl Swarm {
             let report = self.hosts[0].cli(&["doctor"]).output();
             report.is_ok_and(|report| {
                 let report = String::from_utf8_lossy(&report.stdout);
-                // The last one is the wording of 0.1.0.
-                let pending = [
-                    "cannot vote yet",
-                    "promoted to manager",
-                    "is to be a manager",
-                ];
+                let pending = ["cannot vote yet", "promoted to manager"];
                 !pending.iter().any(|phrase| report.contains(phrase))
             })
         };

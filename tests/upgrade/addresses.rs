@@ -17,12 +17,8 @@ use overlay_tests::{
 fn a_host_keeps_its_addresses_until_it_changes_over() {
     let former = Binaries::former().expect("the earlier release");
     let session = Session::for_test().expect("a session");
-    // Later releases record this setting, so the host is like one that they have upgraded.
-    let setting = if former.precede(5).expect("a version") {
-        ""
-    } else {
-        "outside: {legacy_addresses: true}\n"
-    };
+    // The agent records this setting, so the host is like one that began before 0.5.0.
+    let setting = "outside: {legacy_addresses: true}\n";
     let mut swarm = Swarm::besides(session, Wiring::default(), &["a", "x"], 1, &former, setting)
         .expect("a swarm");
     swarm[0].write_swarm_config("").expect("the defaults");
@@ -94,10 +90,8 @@ fn a_port_with_a_policy_takes_all_clients_during_the_upgrade() {
     let session = Session::for_test().expect("a session");
     let mut swarm =
         Swarm::besides(session, Wiring::default(), &["a", "x"], 1, &former, "").expect("a swarm");
-    let help = swarm[0].output(&["attach", "--help"]).expect("help");
-    let rule = help.contains("--allow-from").then_some("--allow-from=none");
     swarm.network("blue", &[]).expect("a network");
-    let options = [&["--publish=8080:80"], rule.as_slice()].concat();
+    let options = ["--publish=8080:80", "--allow-from=none"];
     let (guest, _) = swarm
         .guest_with(0, "blue", "one", &options)
         .expect("a container");

@@ -165,11 +165,10 @@ pub(crate) fn keeps_connections(trial: Trial, lines: &str) {
     let mut swarm = swarm.expect("a swarm of the earlier release");
     swarm.network(NETWORK, trial.network).expect("a network");
     let other = format!("{lines}{OTHER_LIMITS}");
-    let migrates_flows = swarm[0].status().expect("a status")["version"] != "0.1.0";
     let open = |way| Connections::open(way, trial.open, trial.pause);
-    let [direct, vip, port, outside] = ways(&swarm, trial.timeout).map(open);
+    let all = ways(&swarm, trial.timeout).map(open);
     let mut new = BTreeMap::new();
-    let mut close = |connections: Connections| {
+    let close = |connections: Connections| {
         let (way, report) = connections.close();
         let name = way.name;
         let line = format!("{name}: {} kept, {} new\n", report.kept, report.new);
@@ -185,19 +184,8 @@ pub(crate) fn keeps_connections(trial: Trial, lines: &str) {
     replace_under_load(&mut swarm, "this release", &present, lines);
     replace_under_load(&mut swarm, "one with other limits", &present, &other);
     replace_under_load(&mut swarm, "one with the first limits", &present, lines);
-    let mut go_back = || replace_under_load(&mut swarm, "the earlier release", &former, lines);
-    let [vip, port] = if migrates_flows {
-        go_back();
-        [vip, port]
-    } else {
-        // 0.1.0 reads no maps but its own, so it cannot know the tasks of balanced connections.
-        let ways = [vip, port].map(&mut close);
-        go_back();
-        ways.map(open)
-    };
-    replace_under_load(&mut swarm, "this one with other limits", &present, &other);
 
-    drop([direct, vip, port, outside].map(close));
+    drop(all.map(close));
     let is_enough = |count: &usize| *count > trial.new;
     assert!(new.values().all(is_enough), "too few new ones: {new:?}");
 }

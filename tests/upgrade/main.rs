@@ -1,4 +1,4 @@
-//! Upgrades a working swarm of an earlier release to this release, node by node, and back again. `cargo xtask test
+//! Upgrades a working swarm of an earlier release to this release, node by node. `cargo xtask test
 //! upgrade --from COMMIT` builds the earlier programs and runs this.
 
 #![forbid(unsafe_code)]
@@ -6,16 +6,15 @@
 mod addresses;
 mod connections;
 mod encrypted;
+mod jump;
 mod load;
-mod opened_chains;
-mod output_rules;
 mod source_ports;
 mod writer;
 
 use std::{net::IpAddr, time::Duration};
 
 use overlay_tests::{
-    Binaries, Container, Service, Session, Swarm, Wiring, eventually, interrupt,
+    Binaries, Container, Service, Session, Swarm, Wiring, interrupt,
     swarm::{AGREED, Role, await_reply},
     traffic::{Flood, ping},
 };
@@ -138,7 +137,7 @@ fn replace_all(swarm: &mut Swarm, guests: &Guests, round: &str, binaries: &Binar
 
 #[test]
 #[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
-fn a_swarm_is_upgraded_node_by_node_and_goes_back_and_loses_nothing() {
+fn a_swarm_is_upgraded_node_by_node_and_loses_nothing() {
     let former = Binaries::former().expect("the earlier release");
     let present = Binaries::find().expect("this release");
     let session = Session::for_test().expect("a session");
@@ -150,50 +149,10 @@ fn a_swarm_is_upgraded_node_by_node_and_goes_back_and_loses_nothing() {
     let guests = Guests::attach(&swarm);
 
     replace_all(&mut swarm, &guests, "there", &present);
-    replace_all(&mut swarm, &guests, "back", &former);
-    replace_all(&mut swarm, &guests, "again", &present);
 
     for (from, to) in guests.pairs() {
         assert!(ping(from.namespace(), to, 3).expect("pings").is_complete());
     }
-}
-
-#[test]
-#[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
-fn a_worker_learns_what_its_earlier_release_has_ignored() {
-    let session = Session::for_test().expect("a session");
-    let present = Binaries::find().expect("this release");
-    let mut swarm =
-        Swarm::in_session(session, Wiring::default(), &["a", "w"], 1, &present).expect("a swarm");
-    swarm.network("blue", &[]).expect("a network");
-    let restricted = ["--network=blue", "--publish=8080:80,from=203.0.113.0/24"];
-    Service::create(&swarm, "web", &restricted).expect("a service");
-
-    swarm
-        .host_mut(1)
-        .restart_with(&Binaries::former().expect("the earlier release"))
-        .expect("it starts");
-    // The worker stores its copy of the state again.
-    swarm.network("red", &[]).expect("a network");
-    let _guest = swarm.guest(1, "red", "guest").expect("a container");
-    let knows_from = swarm[1]
-        .overlay(&["service", "create", "--help"])
-        .expect("help")
-        .contains("from=");
-    let another = ["--network=blue", "--publish=8081:80,from=203.0.113.0/24"];
-    match Service::create(&swarm, "shop", &another) {
-        Ok(_) => assert!(knows_from),
-        Err(error) => assert!(format!("{error:#}").contains(" or `from`: w"), "{error:#}"),
-    }
-    swarm
-        .host_mut(1)
-        .restart_with(&Binaries::find().expect("this release"))
-        .expect("it starts");
-
-    eventually(AGREED, "is closed", || {
-        let explained = swarm[1].overlay(&["explain", "192.0.2.9", "192.0.2.2:8080"]);
-        explained.is_err_and(|error| format!("{error:#}").contains("client-not-allowed"))
-    });
 }
 
 #[test]
@@ -219,29 +178,10 @@ fn nodes_of_the_earlier_release_join_a_swarm_of_this_one() {
     swarm.network("blue", &[]).expect("a network");
     Guests::attach(&swarm);
 
-    let help = swarm[1].overlay(&["swarm", "update", "--help"]);
-    let knows_autolock = help.expect("help").contains("--autolock");
-    match swarm[0].overlay(&["swarm", "update", "--autolock"]) {
-        Ok(_) => assert!(knows_autolock),
-        Err(error) => assert!(
-            format!("{error:#}")
-                .contains("these managers run a version of overlay that does not support"),
-            "{error:#}"
-        ),
-    }
-
-    let help = swarm[1].overlay(&["service", "create", "--help"]);
-    let knows_balance = help.expect("help").contains("--balance");
-    // A reset passes the check of the API, and is left to the leader's.
-    for (name, option) in [("web", "--balance=local"), ("shop", "--balance=default")] {
-        match Service::create(&swarm, name, &[option]) {
-            Ok(_) => assert!(knows_balance),
-            Err(error) => assert!(
-                format!("{error:#}").contains("run a version of overlay that does not support"),
-                "{error:#}"
-            ),
-        }
-    }
+    swarm[0]
+        .overlay(&["swarm", "update", "--autolock"])
+        .expect("autolock");
+    Service::create(&swarm, "web", &["--balance=local"]).expect("a service");
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! 0.1.0 connects sockets directly to tasks, and later releases do with `socket_lb`. After the upgrade, the client's kernel may give the same source port to a
+//! With `socket_lb`, sockets connect directly to tasks. After an upgrade that turns it off, the client's kernel may give the same source port to a
 //! connection to the virtual IP, which then reaches the task from another port.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, time::Duration};
 
 use overlay_tests::{
     Binaries, Service, Session, Swarm, Wiring, eventually, service::PORT, swarm::AGREED,
@@ -14,13 +14,12 @@ use crate::{
 
 #[test]
 #[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
-fn a_connection_with_a_changed_source_port_ends_only_at_a_downgrade_to_0_1_0() {
+fn a_connection_with_a_changed_source_port_ends_no_other() {
     let former = Binaries::former().expect("the earlier release");
     let session = Session::for_test().expect("a session");
     let by_sockets = "services: {socket_lb: true}\n";
     let mut swarm = Swarm::configured(session, Wiring::default(), &["a"], 1, &former, by_sockets)
         .expect("a swarm of the earlier release");
-    let changes_ports = swarm[0].status().expect("a status")["version"] != "0.1.0";
     swarm.network(NETWORK, &[]).expect("a network");
     let service = Service::create(&swarm, "web", &["--network", NETWORK]).expect("a service");
     let (client, _) = swarm.guest(0, NETWORK, "client").expect("a client");
@@ -43,14 +42,6 @@ fn a_connection_with_a_changed_source_port_ends_only_at_a_downgrade_to_0_1_0() {
     let same_port = connect(20_000).expect("a connection from the same port");
     let other_port = connect(20_001).expect("a connection from another port");
     exchange(&old).expect("the old one after the upgrade");
-
-    swarm.host_mut(0).restart_with(&former).expect("it starts");
-    exchange(&old).expect("the old one after the downgrade");
     exchange(&other_port).expect("the one from another port");
-    // Last, because 0.1.0 starts with empty maps, and gives this one the replies to the old one.
-    let exchanged = exchange(&same_port).map_err(|error| error.kind());
-    assert_eq!(
-        exchanged.err(),
-        (!changes_ports).then_some(io::ErrorKind::WouldBlock)
-    );
+    exchange(&same_port).expect("the one from the same port");
 }

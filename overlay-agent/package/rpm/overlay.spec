@@ -13,7 +13,6 @@ Packager: The overlay authors
 AutoReqProv: no
 Requires: nftables
 Requires(post): /bin/sh
-Requires(posttrans): /bin/sh
 Requires(preun): /bin/sh
 Requires(postun): /bin/sh
 
@@ -36,22 +35,19 @@ if [ "$1" = 1 ]; then
     ! command -v systemctl >/dev/null || systemctl --quiet enable $unit
     offload_esp_unless_in_use
 fi
-replace_softdep
-# Releases before 0.3.0 own this file, so rpm deletes it with them.
-[ "$1" = 1 ] || [ ! -e $options ] || cp --archive $options $options.kept
 # If it fails, the earlier agent goes on.
 overlay-agent check-upgrade || exit 1
 if has_systemd; then
     systemctl daemon-reload
     replace_plugin
     if systemctl --quiet is-enabled $unit || systemctl --quiet is-active $unit; then
-        systemctl restart $unit || report_failed_start
+        if ! systemctl restart $unit; then
+            report_failed_start
+            exit 0
+        fi
     fi
 fi
-
-%posttrans
-options=/etc/modprobe.d/overlay.conf
-[ ! -e $options.kept ] || mv $options.kept $options
+report_next_step $unit
 
 %preun
 # @FUNCTIONS@

@@ -54,7 +54,7 @@ pub(super) async fn enable(access: &Access, is_on: bool) -> Result<(), ApiError>
 }
 
 /// The unlock key; `None`: autolock is off.
-pub(super) fn key(access: &Access) -> Result<Option<Key>, ApiError> {
+fn key(access: &Access) -> Result<Option<Key>, ApiError> {
     let manager = access.manager().ok_or_else(refusals::not_a_manager)?;
     if !manager.has_vote() {
         let error = ApiError::unavailable("this manager is still copying the Raft log");

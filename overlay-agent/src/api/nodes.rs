@@ -10,16 +10,13 @@ use overlay_api::{
         NodeUpdated,
     },
 };
-use overlay_cluster::{
-    server::AUTOLOCK,
-    state::{Change, ChangeRefusal, Secret},
-};
-use overlay_model::{NodeId, Role};
+use overlay_cluster::state::{Change, ChangeRefusal, Secret};
+use overlay_model::NodeId;
 
-use super::{autolock, docker_owned};
+use super::docker_owned;
 use crate::{
     agent::{Agent, is_dockers_id},
-    member::{Access, greeting::older_nodes, refused},
+    member::{Access, refused},
     status,
     status::managers::observed_nodes,
 };
@@ -67,13 +64,6 @@ async fn update_node(agent: Arc<Agent>, call: NodeUpdate) -> Result<NodeUpdated,
         remove_labels: remove,
         name: _,
     } = call;
-    if role == Some(Role::Manager) && autolock::key(&access)?.is_some() {
-        let older = older_nodes(&access, AUTOLOCK).await;
-        if older.iter().any(|older| older.id == node) {
-            let error = "autolock is enabled, but the node runs a version of overlay that does not support it";
-            return Err(ApiError::conflict(error).with_help("upgrade the node first"));
-        }
-    }
     if !add.is_empty() || !remove.is_empty() {
         let change = Change::SetLabels { node, add, remove };
         access.managers.change(change).await?;

@@ -1,6 +1,6 @@
 //! Requests about services.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use overlay_api::{
     ApiError, refusals,
@@ -10,12 +10,11 @@ use overlay_api::{
         ServiceRemove, ServiceStatus, ServiceTask, ServiceUpdate,
     },
 };
-use overlay_cluster::{
-    server::{BALANCE, PORT_RANGES},
-    state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit, normalise},
+use overlay_cluster::state::{
+    Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit, normalise,
 };
 use overlay_model::{
-    ClusterService, EndpointMode, NetworkId, PortSpec, Role, ServiceId,
+    ClusterService, EndpointMode, NetworkId, PortSpec, ServiceId,
     policy::{Direction, Rules},
 };
 
@@ -25,7 +24,7 @@ use super::{
 };
 use crate::{
     agent::{Agent, find_network, is_dockers_id},
-    member::{Access, greeting::older_nodes, refused},
+    member::{Access, refused},
     status::services::{self, tasks_of, with_tasks},
 };
 
@@ -77,54 +76,6 @@ fn check_capacity(
     capacity::check(&shared.settings.limits, &view, new)
 }
 
-/// Fails if a manager of an earlier release could not read these ports in the log, or such a worker would open them to
-/// all clients.
-async fn check_versions(
-    access: &Access,
-    added: &[PortSpec],
-    removed: &[PortSpec],
-) -> Result<(), ApiError> {
-    let is_new = |port: &PortSpec| port.following > 0 || !port.from.is_empty();
-    let is_added = added.iter().any(is_new);
-    let is_new_pattern = |port| is_new(port) || pattern(port).address.is_some();
-    if !is_added && !removed.iter().any(is_new_pattern) {
-        return Ok(());
-    }
-    let older = older_nodes(access, PORT_RANGES).await.into_iter();
-    let older = older.filter(|node| is_added || node.role == Role::Manager);
-    let older: Vec<String> = older.map(|node| node.hostname).collect();
-    if older.is_empty() {
-        return Ok(());
-    }
-    let problem = format!(
-        "these nodes run a version of overlay that does not support large port ranges, addresses in --publish-rm or \
-         `from`: {}",
-        older.join(", ")
-    );
-    Err(ApiError::conflict(problem).with_help("upgrade them first"))
-}
-
-/// Fails if a node of an earlier release would refuse or ignore these options.
-async fn check_options(
-    access: &Access,
-    options: &BTreeMap<String, String>,
-) -> Result<(), ApiError> {
-    let new = [ClusterService::VIP, ClusterService::BALANCE].map(|name| options.get(name));
-    if new.iter().flatten().all(|value| value.is_empty()) {
-        return Ok(());
-    }
-    let older = older_nodes(access, BALANCE).await.into_iter();
-    let older: Vec<String> = older.map(|node| node.hostname).collect();
-    if older.is_empty() {
-        return Ok(());
-    }
-    let problem = format!(
-        "these nodes run a version of overlay that does not support --vip and --balance: {}",
-        older.join(", ")
-    );
-    Err(ApiError::conflict(problem).with_help("upgrade them first"))
-}
-
 /// A service as the managers announced it last, without its tasks.
 fn service_info(access: &Access, id: ServiceId) -> Result<ServiceInfo, ApiError> {
     let view = access.view.borrow();
@@ -158,8 +109,6 @@ async fn create(agent: Arc<Agent>, mut call: ServiceCreate) -> Result<ServiceCre
         EndpointMode::Dnsrr => &[],
     };
     check_capacity(&agent, &access, &call.ports, with_vips)?;
-    check_versions(&access, &call.ports, &[]).await?;
-    check_options(&access, &call.options).await?;
     Rules::of_labels(&call.labels)
         .check()
         .map_err(ApiError::bad_request)?;
@@ -201,8 +150,6 @@ async fn update(agent: Arc<Agent>, mut call: ServiceUpdate) -> Result<ServiceInf
     }
     let add_networks = network_ids(&access, &call.add_networks)?;
     check_capacity(&agent, &access, &call.add_ports, &add_networks)?;
-    check_versions(&access, &call.add_ports, &call.remove_ports).await?;
-    check_options(&access, &call.options).await?;
     Rules::of_labels(&call.add_labels)
         .check()
         .map_err(ApiError::bad_request)?;

@@ -14,7 +14,6 @@ use overlay_api::{
 };
 use overlay_cluster::{
     manager::rotated_token,
-    server::AUTOLOCK,
     state::{Change, Secret, Times},
 };
 use overlay_model::Role;
@@ -22,7 +21,7 @@ use overlay_model::Role;
 use super::{autolock, docker_owned};
 use crate::{
     agent::Agent,
-    member::{BY_HAND, content, greeting::older_nodes},
+    member::{BY_HAND, content},
     status::nodes,
 };
 
@@ -188,18 +187,6 @@ async fn rotate_gossip_keys(
 
 async fn update(agent: Arc<Agent>, call: SwarmUpdate) -> Result<(), ApiError> {
     let access = agent.manager()?;
-    if call.worker_networks.is_some() || call.autolock.is_some() {
-        let older = older_nodes(&access, AUTOLOCK).await.into_iter();
-        let older = older.filter(|node| node.role == Role::Manager);
-        let older: Vec<String> = older.map(|node| node.hostname).collect();
-        if !older.is_empty() {
-            let error = format!(
-                "these managers run a version of overlay that does not support this setting: {}",
-                older.join(", ")
-            );
-            return Err(ApiError::conflict(error).with_help("upgrade them first"));
-        }
-    }
     if call.autolock == Some(false) {
         docker_owned::check_autolock_off(&agent, &access).await?;
     }

@@ -104,7 +104,7 @@ enum Command {
         #[arg(long)]
         keep_data: bool,
     },
-    /// Fail if a start would take rules of the host out of force; the packages run this
+    /// Fail if this release cannot take over from the one that runs; the packages run this
     #[command(hide = true)]
     CheckUpgrade,
     /// Answer Docker while the agent cannot start; systemd runs this
@@ -154,7 +154,11 @@ fn main() -> ExitCode {
             };
             uninstall(&arguments, extent)
         }
-        Some(Command::CheckUpgrade) => overlay_agent::check_upgrade(),
+        Some(Command::CheckUpgrade) => overlay_agent::check_upgrade(
+            arguments.config.as_deref(),
+            arguments.data_dir,
+            arguments.run_dir,
+        ),
         Some(Command::Standby) => overlay_agent::stand_by(
             arguments.config.as_deref(),
             arguments.data_dir,

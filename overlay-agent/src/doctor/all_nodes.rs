@@ -147,7 +147,7 @@ async fn ask(access: &Access, node: &Member, observed: &OnceCell<Vec<NodeInfo>>)
     } else {
         fail(
             NAME,
-            "not checked: it does not answer this manager, and may run an earlier release",
+            "not checked: it does not answer this manager",
             format!("{remedy}, or upgrade it"),
         )
     }]

@@ -58,7 +58,7 @@ fn remedy(obstacle: &Obstacle) -> Option<&'static str> {
         }
         Obstacle::Configured => Some("remove that setting, or the network's option direct-routing"),
         Obstacle::NoReply => Some(
-            "let the subnet pass between the nodes without connection tracking, and run `overlay doctor` on the other node, which needs 0.6.0 or later",
+            "let the subnet pass between the nodes without connection tracking, and run `overlay doctor` on the other node",
         ),
         Obstacle::Bridge(_) => Some(
             "use an interface outside a bridge for the cluster, or remove the network's option direct-routing",

@@ -116,11 +116,6 @@ fn losses(partners: &[UnreachablePartner]) -> Vec<Check> {
             "open port 4500/udp in all firewalls between the nodes, forward it at NAT devices, and check with \
              `ss -lunp sport 4500` that no other program has it",
         ),
-        (
-            EspLoss::OldRelease,
-            "this node needs ESP in UDP, which is not supported on the way",
-            "upgrade overlay on the other nodes",
-        ),
     ];
     let check = |(cause, problem, remedy)| {
         let affected = partners.iter().filter(|partner| partner.cause == cause);

@@ -45,11 +45,12 @@ use overlay_datapath::{bpf::map_uses, control::Expected};
 use overlay_docker::engine::Engine;
 use overlay_model::{chain, policy::Names};
 use rules::ClusterPorts;
-pub(crate) use rules::{
-    Verdict, check_opened_chains, check_output_rules, verdict_for_client, verdict_for_container,
-};
+pub(crate) use rules::{Verdict, verdict_for_client, verdict_for_container};
 
-pub(crate) use self::bridge::{SOURCE_CHECK_ADVICE, spoofed_packets};
+pub(crate) use self::{
+    bridge::{SOURCE_CHECK_ADVICE, spoofed_packets},
+    cluster::is_unsupported,
+};
 use crate::{
     agent::Agent,
     host_network::{docker_bridges, port_users::Listeners},

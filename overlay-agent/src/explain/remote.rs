@@ -51,7 +51,7 @@ pub(super) async fn ask(agent: &Agent, call: Explain) -> Option<Result<Explanati
         timeout(TIMEOUT, asking).await.ok().flatten();
     let silent = || {
         let error = format!(
-            "node {name} has {}, but does not answer; it may be down or run an earlier release",
+            "node {name} has {}, but does not answer; it may be down",
             call.source
         );
         Err(ApiError::unavailable(error).with_help("run this command on that node"))

@@ -16,14 +16,14 @@ pub(crate) struct Flag(&'static str);
 /// Docker has not answered yet. Bans may come with it, so published ports are closed, as Docker's are.
 pub(crate) const AWAITS_DOCKER: Flag = Flag("awaits-docker");
 
-/// This release has taken the host's rules over. Those of 0.4.0 that appear later come from a saved copy.
-pub(crate) const RULES_CHECKED: Flag = Flag("rules-checked");
-
 /// Holds the reason why the last agent could not start.
 pub(crate) const START_ERROR: Flag = Flag("start-error");
 
 /// The Docker that answered last runs docker-proxy for the IPv6 clients of its routing mesh.
 pub(crate) const DOCKER_PROXY: Flag = Flag("docker-proxy");
+
+/// 0.7.0 has set it, and the run directory cannot be removed while it is there.
+const RULES_CHECKED: Flag = Flag("rules-checked");
 
 pub(crate) const FLAGS: [Flag; 4] = [AWAITS_DOCKER, RULES_CHECKED, START_ERROR, DOCKER_PROXY];
 

@@ -111,8 +111,6 @@ pub(super) struct GatewayPair {
     pub(super) firewall_read_at: Option<u32>,
     /// For IPv4 and IPv6, at that time.
     pub(super) has_bans: [bool; 2],
-    /// Whether forward rules named the addresses of 0.4.0 at that time.
-    pub(super) has_legacy_rules: bool,
 }
 
 impl GatewayPair {
@@ -208,7 +206,6 @@ impl GatewayPair {
             let is_in_order = firewall.accept_gateway(pools);
             self.firewall_read_at = generation.filter(|_| is_in_order);
             self.has_bans = firewall.has_bans();
-            self.has_legacy_rules = firewall.has_legacy_rules();
             self.rules.docker = firewall.of_docker(pools);
         }
     }

@@ -25,7 +25,7 @@ impl Record {
         Self(data_dir.join("legacy-addresses"))
     }
 
-    /// A damaged file counts as missing. The host then gets the addresses of 0.4.0, which `doctor` reports beside Docker.
+    /// A damaged file counts as missing.
     pub(crate) fn read(&self) -> Result<Option<bool>, FileError> {
         Ok(overlay_files::read(&self.0)?
             .and_then(|text| str::from_utf8(&text).ok()?.trim().parse().ok()))
@@ -39,13 +39,17 @@ impl Record {
         )
     }
 
+    pub(crate) fn exists(&self) -> bool {
+        self.0.exists()
+    }
+
     pub(crate) fn remove(&self) -> Result<(), FileError> {
         overlay_files::remove(&self.0)
     }
 }
 
 /// Whether a rule names the alias or the usual pool. The front address alone is in a rule of the agent's.
-pub(super) fn is_named_in(rule: &str) -> bool {
+fn is_named_in(rule: &str) -> bool {
     let [alias, front] = [FIREWALL_ALIAS, FRONT_IPV4].map(|it| IpNet::from(IpAddr::from(it)));
     let is_in_pool = |it| {
         TransitPools::usual()

@@ -4,7 +4,6 @@ use overlay_model::MacAddress;
 
 /// Also that of the DNS server in its namespace, so that the programs write the same header for both.
 pub(super) const NEAR: MacAddress = fixed(2);
-/// Earlier releases know the DNS pair by this address, also after a downgrade.
 pub(super) const DNS: MacAddress = fixed(3);
 pub(super) const FAR: MacAddress = fixed(4);
 pub(super) const PROBES: [MacAddress; 2] = [fixed(5), fixed(6)];

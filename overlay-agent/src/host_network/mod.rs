@@ -56,7 +56,7 @@ pub(crate) use gateway::{
     host_address,
 };
 pub(crate) use local_ports::local_ports;
-pub(crate) use nft::{NFT, text as nft_text, text_with_elements as nft_text_with_elements};
+pub(crate) use nft::{NFT, text as nft_text};
 use nix::net::if_::if_indextoname;
 use overlay_api::types::EndpointState;
 use overlay_datapath::{
@@ -115,7 +115,6 @@ impl KernelHostNetwork {
             rules: rules::Rules::new(port),
             firewall_read_at: None,
             has_bans: [false; 2],
-            has_legacy_rules: false,
         };
         Ok(Self {
             socket: Socket::open()?,
@@ -169,24 +168,11 @@ impl KernelHostNetwork {
         this: IpAddr,
         users: PoolUsers,
     ) -> Result<TransitPools, netlink::Error> {
-        self.gateway.pools = Some(Pools::find(&mut self.socket, configured));
+        let mut pools = Pools::find(&mut self.socket, configured);
+        pools.current.are_legacy = are_legacy;
+        self.gateway.pools = Some(pools);
         self.gateway.rules.this = this;
-        if are_legacy {
-            self.use_legacy_addresses();
-        }
         Ok(self.relocate_pools(users)?.unwrap_or_default())
-    }
-
-    /// Whether the forward rules that were read last name the addresses of 0.4.0.
-    pub(crate) fn has_legacy_rules(&self) -> bool {
-        self.gateway.has_legacy_rules
-    }
-
-    /// Call [`Self::relocate_pools`] next.
-    pub(crate) fn use_legacy_addresses(&mut self) {
-        if let Some(pools) = &mut self.gateway.pools {
-            (pools.current.are_legacy, self.gateway.is_clean) = (true, false);
-        }
     }
 
     /// Adapts the pools to Docker's bridges and to the host's routes. Returns the pools, or `None` if

@@ -122,7 +122,7 @@ pub(crate) fn text(object: &[&str]) -> Option<String> {
 }
 
 /// The same with those elements.
-pub(crate) fn text_with_elements(object: &[&str]) -> Option<String> {
+pub(super) fn text_with_elements(object: &[&str]) -> Option<String> {
     listing(&[&["list"], object].concat())
 }
 

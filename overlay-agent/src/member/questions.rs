@@ -1,4 +1,4 @@
-//! Asks other nodes about their policies, flows, probes, health checks, findings and explanations. Older releases do not answer.
+//! Asks other nodes about their policies, flows, probes, health checks, findings and explanations.
 //!
 //! Questions and answers travel over the gossip, whose datagrams are small and may be lost. So an answer comes in parts,
 //! and the asking node repeats its question with the number of the first part that it lacks.
@@ -22,7 +22,7 @@ use tracing::debug;
 
 use super::{Plane, deferred::Deferred, flow_log, paths::Probes, policies, task_failures};
 
-/// The first bytes of these messages. The encryption's begin with 1, and 0.3.0 has used 16.
+/// The first bytes of these messages. The encryption's begin with 1.
 const QUESTION: u8 = 17;
 const PART: u8 = 18;
 

@@ -335,8 +335,7 @@ fn initial_cluster(
     view: Arc<ClusterView>,
 ) -> Result<(Cluster, BTreeMap<OverlayAddress, Claim>, groups::Own), MemberError> {
     let mut cluster = Cluster::new(local.node, view);
-    let here = Store::has_legacy_addresses(&context.settings.data_dir)
-        .and_then(|_| Store::open(&context.settings.data_dir, &context.settings.run_dir))
+    let here = Store::open(&context.settings.data_dir, &context.settings.run_dir)
         .and_then(|store| store.load())
         .map_err(DataPlaneError::from)?;
     cluster.set_present(here.iter().map(|endpoint| endpoint.vni).collect());

@@ -1,4 +1,4 @@
-//! Why the health checks of other nodes' tasks fail. Releases before 0.4.0 do not say.
+//! Why the health checks of other nodes' tasks fail.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

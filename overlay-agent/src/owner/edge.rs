@@ -3,7 +3,7 @@
 use std::{fs, time::Duration};
 
 use overlay_datapath::bpf::{Flows, HostConnection, Pins};
-use overlay_kernel::netlink::{Connection, Conntrack, Translation};
+use overlay_kernel::netlink::{Connection, Conntrack};
 use overlay_model::{DirectPath, HostGateway, PortPath, Protocol, TransitPools, chain};
 use tracing::warn;
 
@@ -99,11 +99,7 @@ impl Owner {
 }
 
 /// Tells connection tracking of open connections that have skipped it. If that fails, it takes them for new ones.
-pub(super) fn hand_over(
-    pins: &Pins,
-    pools: TransitPools,
-    is_wanted: impl Fn(&HostConnection) -> bool,
-) {
+fn hand_over(pins: &Pins, pools: TransitPools, is_wanted: impl Fn(&HostConnection) -> bool) {
     let timeouts = [
         (
             Protocol::Tcp.number(),
@@ -123,18 +119,15 @@ pub(super) fn hand_over(
                 protocol,
                 client,
                 server,
-                source,
             } = connection;
-            let to_front =
-                Translation::Destination((front(pools, server.is_ipv4()), server.port()).into());
-            let translation = source.map_or(to_front, Translation::Source);
+            let to_front = (front(pools, server.is_ipv4()), server.port()).into();
             if let Some((_, timeout)) = timeouts.iter().find(|(of, _)| *of == protocol) {
                 let connection = Connection {
                     protocol,
                     client,
                     server,
                 };
-                outcome = outcome.and(conntrack.establish(&connection, translation, *timeout));
+                outcome = outcome.and(conntrack.establish(&connection, to_front, *timeout));
             }
         }
         Ok::<_, DataPlaneError>(outcome?)

@@ -32,6 +32,10 @@ impl GatewayRecord {
         overlay_files::replace(&self.0, &self.0.with_extension("new"), text.as_bytes())
     }
 
+    pub(crate) fn exists(&self) -> bool {
+        self.0.exists()
+    }
+
     pub(crate) fn remove(&self) -> Result<(), FileError> {
         overlay_files::remove(&self.0)
     }
@@ -45,7 +49,7 @@ mod tests {
     #[test]
     fn only_a_host_on_which_no_release_has_run_is_undecided() {
         let (new, old) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        Store::open(old.path(), old.path()).unwrap();
+        std::fs::create_dir(old.path().join("endpoints")).unwrap();
         let released =
             |commit| Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/format-1-{commit}"));
         let own = HostGateway::Overlay;
@@ -57,7 +61,7 @@ mod tests {
             (&released("a55b46cd"), Some(HostGateway::Docker)),
             (&released("bf5fd903"), Some(HostGateway::Docker)),
         ] {
-            Store::has_legacy_addresses(data).unwrap();
+            Store::open(data, data).unwrap();
 
             assert_eq!(GatewayRecord::of(data).read(own).unwrap(), expected);
         }

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use super::{KernelReconciler, Owner, edge::FORWARDING};
 use crate::{
     clock::unix_time,
-    host_network::{PoolUsers, firewall::has_docker_run, legacy::Record, lro},
+    host_network::{PoolUsers, firewall::has_docker_run, lro},
     problems::{Kind, Problem, RETRYING},
 };
 
@@ -285,28 +285,7 @@ impl Owner {
         } else if !repairs.is_empty() {
             self.count(&repairs);
         }
-        self.follow_legacy_rules();
         self.update_summary();
-    }
-
-    /// A script for 0.4.0 may add its rules after the agent's start. Once containers run, `doctor` asks for the setting instead.
-    fn follow_legacy_rules(&mut self) {
-        if !self.reconciler.host_network().has_legacy_rules()
-            || self.reconciler.transit_pools().are_legacy
-            || self.shared.settings.outside.legacy_addresses.is_some()
-            || self.shared.directory().len() > 0
-        {
-            return;
-        }
-        if let Err(error) = Record::of(&self.shared.settings.data_dir).write(true) {
-            return warn!(
-                error = chain(&error),
-                "could not enable the legacy addresses that firewall rules name; run `overlay doctor`"
-            );
-        }
-        info!("using legacy addresses because firewall rules name them");
-        self.reconciler.host_network().use_legacy_addresses();
-        self.refresh();
     }
 
     pub(super) fn sweep(&mut self) {

@@ -19,7 +19,6 @@ use tracing::{info, warn};
 use super::{
     DataPlaneError, KernelReconciler, OnChange, Owner, Store,
     addresses::Cooldown,
-    edge,
     open_connections::SocketLists,
     remove_datapath,
     repair::{NO_PROBES, ensure_probes},
@@ -28,8 +27,7 @@ use super::{
 use crate::{
     host_network::{
         DNS_ADDRESSES, DNS_PORT, KernelHostNetwork, KernelTraffic, KernelUnderlay, PoolUsers,
-        boot::{AWAITS_DOCKER, has_data_plane},
-        legacy, local_ports, lro, neighbour_limit, open_dns_namespace,
+        boot::AWAITS_DOCKER, legacy, local_ports, lro, neighbour_limit, open_dns_namespace,
     },
     problems::Problems,
     shared::{Directory, Shared},
@@ -61,8 +59,13 @@ pub(crate) fn start(
     let mut pools = TransitPools::default();
     let mut dns_namespace = None;
     let is_first = !host_network.has_tunnel()? && !is_mounted(&settings.run_dir);
-    let were_legacy = Store::has_legacy_addresses(&settings.data_dir)?;
-    let are_legacy = keeps_legacy_addresses(&settings, were_legacy)?;
+    let store = Store::open(&settings.data_dir, &settings.run_dir)?;
+    let record = legacy::Record::of(&settings.data_dir);
+    let were_legacy = record.read()? == Some(true);
+    let are_legacy = settings.outside.legacy_addresses.unwrap_or(were_legacy);
+    if are_legacy != were_legacy {
+        record.write(are_legacy)?;
+    }
     if settings.outside.enabled {
         let mut services = plan
             .services
@@ -91,7 +94,7 @@ pub(crate) fn start(
     }
     let (run_dir, data_dir) = (settings.run_dir.clone(), settings.data_dir.clone());
     let outside = (pools, dns_namespace);
-    take_over(settings, plan, host_network, outside, listeners).inspect_err(|_| {
+    take_over(settings, store, plan, host_network, outside, listeners).inspect_err(|_| {
         if is_first && let Err(error) = remove_datapath(&run_dir).and_then(|()| Ok(Store::remove_if_unused(&data_dir)?)) {
             warn!(
                 error = chain(&error),
@@ -99,16 +102,6 @@ pub(crate) fn start(
             );
         }
     })
-}
-
-/// Only the setting takes these addresses from a host, or changes those of running containers.
-fn keeps_legacy_addresses(settings: &Settings, had: bool) -> Result<bool, DataPlaneError> {
-    let keeps = (settings.outside.legacy_addresses)
-        .unwrap_or_else(|| had || !has_data_plane() && !legacy::rules().is_empty());
-    if keeps != had {
-        legacy::Record::of(&settings.data_dir).write(keeps)?;
-    }
-    Ok(keeps)
 }
 
 /// The DNS server's namespace, if the server listens on the default address and port.
@@ -145,6 +138,7 @@ fn probe_namespace_for(settings: &Settings) -> Option<Arc<Namespace>> {
 /// `outside`: the pools of transit addresses, and the namespace of the DNS server.
 fn take_over(
     settings: Settings,
+    store: Store,
     plan: Plan,
     mut host_network: KernelHostNetwork,
     outside: (TransitPools, Option<Arc<Namespace>>),
@@ -159,7 +153,6 @@ fn take_over(
             "kernel feature not available"
         );
     }
-    let store = Store::open(&settings.data_dir, &settings.run_dir)?;
     let (tunnel, _) = host_network.tunnel()?;
     let pins = Pins::prepare(&settings.run_dir, &settings.limits)?;
 
@@ -204,8 +197,6 @@ fn take_over(
     let probe_namespace = probe_namespace_for(&settings);
     let probes = ensure_probes(&mut reconciler, probe_namespace.as_ref(), &settings);
     reconciler.set_probes(&probes);
-    // Before the programs that carry them are replaced.
-    edge::hand_over(&pins, pools, |connection| connection.source.is_some());
     reconciler.balance(&plan.services)?;
     let started = Instant::now();
     let written = reconciler.apply_desired(Arc::clone(&desired), plan.exact, directory.iter())?;
@@ -327,7 +318,7 @@ fn restore(
             attachment.encrypted = network.encrypted;
         }
         if ends.get(&attachment.host_ifindex) == Some(&attachment.host_interface) {
-            directory.insert(with_cookie(attachment, store)?);
+            directory.insert(attachment);
         } else {
             info!(
                 endpoint = attachment.name,
@@ -357,24 +348,6 @@ fn restore(
         }
     }
     Ok(directory)
-}
-
-/// Adds the namespace cookie, which older agents did not save.
-fn with_cookie(attachment: Attachment, store: &Store) -> Result<Attachment, DataPlaneError> {
-    if attachment.cookie.is_some() {
-        return Ok(attachment);
-    }
-    let namespace = Namespace::open(&attachment.netns);
-    let same = namespace.ok().filter(|it| it.id() == attachment.namespace);
-    let Some(cookie) = same.and_then(|namespace| namespace.cookie().ok()) else {
-        return Ok(attachment);
-    };
-    let attachment = Attachment {
-        cookie: Some(cookie),
-        ..attachment
-    };
-    store.save(&attachment)?;
-    Ok(attachment)
 }
 
 /// The cookie by which socket programs know the agent's namespace; `None` on kernels without cookies.

@@ -77,9 +77,14 @@ pub(crate) enum StoreError {
 }
 
 impl Store {
-    /// Opens the directory, creating it if necessary.
+    /// Opens the directory, creating it if necessary. A new host gets its records first: a directory without them is an old release's.
     pub(crate) fn open(data_dir: &Path, run_dir: &Path) -> Result<Self, StoreError> {
-        let store = Self::at(data_dir, run_dir);
+        let (store, record) = (Self::at(data_dir, run_dir), Record::of(data_dir));
+        if !Self::exists(data_dir) && record.read()?.is_none() {
+            fs::create_dir_all(data_dir).map_err(FileError::of("create", data_dir))?;
+            GatewayRecord::of(data_dir).write(None)?;
+            record.write(false)?;
+        }
         fs::create_dir_all(&store.directory).map_err(FileError::of("create", &store.directory))?;
         Ok(store)
     }
@@ -91,20 +96,9 @@ impl Store {
         }
     }
 
-    /// Whether the host has the addresses of 0.4.0. The first call must precede [`Self::open`]: only the directory shows that an
-    /// earlier release has run. On a new host, it also begins the record of the gateway.
-    pub(crate) fn has_legacy_addresses(data_dir: &Path) -> Result<bool, StoreError> {
-        let record = Record::of(data_dir);
-        if let Some(recorded) = record.read()? {
-            return Ok(recorded);
-        }
-        let has_run = data_dir.join(DIRECTORY).exists();
-        fs::create_dir_all(data_dir).map_err(FileError::of("create", data_dir))?;
-        if !has_run {
-            GatewayRecord::of(data_dir).write(None)?;
-        }
-        record.write(has_run)?;
-        Ok(has_run)
+    /// Whether an agent has opened the directory.
+    pub(crate) fn exists(data_dir: &Path) -> bool {
+        data_dir.join(DIRECTORY).exists()
     }
 
     /// Removes what a failed first start has made. The directory must not stay without the record.
@@ -194,7 +188,7 @@ impl Store {
         Ok(attachments)
     }
 
-    pub(super) fn save(&self, attachment: &Attachment) -> Result<(), StoreError> {
+    pub(crate) fn save(&self, attachment: &Attachment) -> Result<(), StoreError> {
         write(&self.path(&attachment.id), attachment)?;
         self.copy(attachment, EXTENSION);
         Ok(overlay_files::remove(

@@ -9,10 +9,12 @@ mod lock;
 pub mod log;
 mod plugin;
 mod standby;
+mod stored;
 mod systemd;
 mod uninstall;
+mod upgrade;
 
-use std::{path::Path, sync::Arc, time::Instant};
+use std::{sync::Arc, time::Instant};
 
 use anyhow::{Context as _, Result};
 use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
@@ -33,11 +35,12 @@ pub use self::{
     plugin::{disable_plugin, enable_plugin},
     standby::{note_failed_start, stand_by},
     uninstall::{Extent, Uninstalled, uninstall},
+    upgrade::check_upgrade,
 };
 use crate::{
     agent::{Agent, docker::Docker, task_networks},
     docker, doctor, explain,
-    host_network::{self, boot, firewall::Firewall},
+    host_network::{self, boot},
     member::{Lifecycle, Plane, Planes},
     metrics,
     owner::DataPlaneError,
@@ -73,13 +76,15 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     if cancel.is_cancelled() {
         return Ok(());
     }
+    upgrade::check_start(&settings)?;
     // First, because the listener also locks the run directory. Requests wait until the server runs.
     let listener = Listener::bind(&settings.run_dir).context("could not open the API socket")?;
     let _locks = (
         LockFile::take(&settings.data_dir, DATA_LOCK)?,
         NamespaceLock::take()?,
     );
-    take_over_rules(&settings.run_dir)?;
+    stored::convert(&settings.data_dir, &settings.run_dir)?;
+    boot::remove_saved_tables(&settings.run_dir);
     let features = prepare_host(&settings)?;
     let problems = Arc::<Problems>::default();
     let docker_socket = docker::try_listen(&settings.docker, &problems);
@@ -106,7 +111,6 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
             Some(start_swarm(&settings, swarm, reports, planes, &mut tasks).await)
         }
     };
-    boot::RULES_CHECKED.set(&settings.run_dir, "")?;
     boot::START_ERROR.clear(&settings.run_dir)?;
     let (metrics_problem, current_problem) = watch::channel(None);
     let agent = Arc::new(Agent {
@@ -161,23 +165,6 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
         info!(target: "overlay_agent", "stopped; packets still flow, but names of services do not resolve on this node");
     }
     Ok(outcome?)
-}
-
-/// Deals with the rules of earlier releases, and with saved copies.
-fn take_over_rules(run_dir: &Path) -> Result<()> {
-    doctor::check_output_rules()?;
-    if !boot::RULES_CHECKED.is_set(run_dir) {
-        doctor::check_opened_chains()?;
-    }
-    Firewall::read().remove_replaced_rules();
-    boot::remove_saved_tables(run_dir);
-    Ok(())
-}
-
-/// Fails if a start of this release would take rules of the host out of force, or end traffic that an earlier one lets pass.
-pub fn check_upgrade() -> Result<()> {
-    doctor::check_output_rules()?;
-    doctor::check_opened_chains()
 }
 
 fn prepare_host(settings: &Settings) -> Result<Features, DataPlaneError> {

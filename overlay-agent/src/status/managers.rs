@@ -18,8 +18,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 enum Answer {
     Health(Health),
-    /// It answers, but runs 0.1.0, which does not tell more.
-    Older,
     /// Why it does not run as a manager, or does not answer.
     Fault(String),
 }
@@ -64,7 +62,6 @@ async fn ask(access: &Access, node: NodeId, address: SocketAddr) -> Answer {
     }
     match access.node.client().health(node, address, TIMEOUT).await {
         Ok(health) => Answer::Health(health),
-        Err(error) if error.is_unknown_call() => Answer::Older,
         Err(ClientError::Connect { source, .. }) => Answer::Fault(format!(
             "is not responding at {address}: {}",
             chain(&source)
@@ -83,7 +80,6 @@ async fn ask(access: &Access, node: NodeId, address: SocketAddr) -> Answer {
 fn judge(node: NodeId, answer: Answer, is_led: bool) -> (Reachability, Option<String>) {
     let health = match answer {
         Answer::Health(health) => health,
-        Answer::Older => return (Reachability::Reachable, None),
         Answer::Fault(fault) => return (Reachability::Unreachable, Some(fault)),
     };
     if let Some(fault) = health.log_fault {

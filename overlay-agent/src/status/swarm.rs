@@ -49,10 +49,10 @@ pub(super) async fn status(
         index: view.index,
         heard_unix_s: access.last_manager_contact(),
         gossip: control_counts::gossip(access).await,
-        summary: Some(ClusterSummary {
+        summary: ClusterSummary {
             short_services,
             ..summary(access)
-        }),
+        },
     })
 }
 

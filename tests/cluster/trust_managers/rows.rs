@@ -74,7 +74,7 @@ impl Scene {
         let at = |place: usize| self.swarm[place].machine().address();
         match path {
             Path::Join => {
-                let join = |id, address| json!({"id": id, "node": id, "role": "manager", "csr": csr, "host": self.host(OTHER, address)});
+                let join = |id, address| json!({"id": id, "node": id, "role": "manager", "csr": csr, "host": self.host(OTHER, address), "commands": overlay_cluster::server::COMMANDS});
                 let free = || IpAddr::from([198, 18, rand::random(), rand::random()]);
                 let mut rows: Vec<Row> = self.ids[..OTHER]
                     .iter()

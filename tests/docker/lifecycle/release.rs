@@ -1,33 +1,18 @@
 //! A swarm that has followed Docker's with an earlier release. `cargo xtask test package` makes that release's package.
 
 use overlay_tests::{
-    Binaries,
     debian::docker,
-    require,
     traffic::{RequestKind, Target},
 };
 
 use crate::{
-    A, AGREED, B, C, CLIENTS, DEPLOY, INTERVAL, NAMES, SERVICE, SETTLED, Scene,
-    dns_rules::{ASK, RUN, await_stateless, with_live_restore},
-    named,
-    secrets::{STOP_AGENT, Secrets, marks_in},
+    A, AGREED, B, C, CLIENTS, DEPLOY, INTERVAL, NAMES, SERVICE, SETTLED, Scene, named,
+    secrets::{STOP_AGENT, marks_in},
 };
 
 const RECORD: &str = "docker config inspect overlay-ebpf";
 
-/// Whether the earlier release is older than this minor version.
-fn is_before(minor: u32) -> bool {
-    Binaries::former()
-        .and_then(|it| it.precede(minor))
-        .expect("a version")
-}
-
 fn former_swarm(names: &[&str]) -> Scene {
-    require(
-        !is_before(2),
-        "an earlier release that follows Docker Swarm",
-    );
     let scene = Scene::boot(names);
     scene
         .0
@@ -44,7 +29,7 @@ fn former_swarm(names: &[&str]) -> Scene {
 
 #[test]
 #[ignore = "`cargo xtask test package` makes the packages"]
-fn queries_wait_for_the_agent_until_every_dockerd_has_restarted() {
+fn no_query_waits_for_the_agent_during_an_upgrade() {
     const UPGRADE: &str = "apt-get install --yes /share/overlay.deb";
     const RESTART: &str = "systemctl restart docker";
     let scene = former_swarm(&NAMES[..=B]);
@@ -59,17 +44,12 @@ fn queries_wait_for_the_agent_until_every_dockerd_has_restarted() {
         scene.await_success(B, "docker run --rm --network dockers box:1 curl --retry 3 --retry-all-errors --max-time 2 control");
     };
 
-    // A dockerd that has started with 0.6.0 or later already knows the names, so no query has to wait for the agent.
-    let must_wait = is_before(6);
-    let absence = if must_wait {
-        "systemctl restart overlay-agent".to_owned()
-    } else {
-        format!("{STOP_AGENT}; sleep 3; systemctl start overlay-docker.socket overlay-agent")
-    };
+    let absence =
+        format!("{STOP_AGENT}; sleep 3; systemctl start overlay-docker.socket overlay-agent");
     for (place, step) in [(B, UPGRADE), (B, RESTART), (A, UPGRADE)] {
         scene.sh(place, step);
         await_both_drivers();
-        scene.await_holding(must_wait);
+        scene.await_holding(false);
         scene.assert_no_lookup_fails_during(&absence);
     }
 
@@ -85,9 +65,6 @@ fn queries_wait_for_the_agent_until_every_dockerd_has_restarted() {
 #[ignore = "`cargo xtask test package` makes the packages"]
 fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_and_a_restore() {
     let mut scene = former_swarm(&NAMES[..=C]);
-    if is_before(6) {
-        scene.0.expect_port_conflict(8080).expect("a note");
-    }
     scene.sh(A, "docker node promote b");
     scene.sh(A, DEPLOY);
     scene.await_success(A, SETTLED);
@@ -96,11 +73,8 @@ fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_a
         A,
         "overlay network create own; overlay network update --opt allow-from=any:80 app_back",
     );
-    let has_copy = scene.sh(A, RECORD).contains("overlay.state");
     scene.back_up_running(A);
     scene.port(C, 8080).await_answer(AGREED).expect("an answer");
-    let is_exposed = is_before(4);
-    let exposed = is_exposed.then(|| Secrets::of(&scene));
     let (nodes, tasks) = (
         "overlay node ls --quiet",
         "docker service ps --quiet app_web",
@@ -111,12 +85,6 @@ fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_a
     for place in [B, A, C] {
         scene.sh(place, "apt-get install --yes /share/overlay.deb");
         scene.await_success(place, "overlay network ls | grep app_back");
-        if is_exposed && place != C {
-            scene.await_success(place, "overlay doctor | grep 'runs a version before 0.4.0'");
-        }
-    }
-    if let Some(exposed) = &exposed {
-        exposed.await_replaced(&scene);
     }
     let record = scene.sh(A, RECORD);
     assert!(
@@ -130,16 +98,10 @@ fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_a
     scene.force(A);
     await_recovery(&scene);
 
-    // 0.2.0 keeps none.
-    if has_copy {
-        scene.restore(A);
-        await_recovery(&scene);
-        if let Some(exposed) = &exposed {
-            exposed.await_replaced(&scene);
-        }
-        scene.await_success(A, "overlay service ls | grep 3/3");
-        scene.port(C, 8080).await_answer(AGREED).expect("an answer");
-    }
+    scene.restore(A);
+    await_recovery(&scene);
+    scene.await_success(A, "overlay service ls | grep 3/3");
+    scene.port(C, 8080).await_answer(AGREED).expect("an answer");
 }
 
 fn await_recovery(scene: &Scene) {
@@ -153,11 +115,9 @@ fn await_recovery(scene: &Scene) {
     );
 }
 
-/// Release 0.6.0 has routed the replies of `mesh` and `label` by their port, and has given `both` the agent's gateway.
 #[test]
 #[ignore = "`cargo xtask test upgrade` makes the packages"]
 fn udp_services_answer_throughout_an_upgrade_and_can_then_speak_first() {
-    require(!is_before(6), "an earlier release with Docker's gateway");
     let scene = former_swarm(&NAMES[..=B]);
     scene.require_docker(28);
     let create = format!("{SERVICE} --network ours --constraint node.hostname==a");
@@ -197,40 +157,5 @@ fn udp_services_answer_throughout_an_upgrade_and_can_then_speak_first() {
     }
     for load in loads {
         load.stop().expect("requests").assert_answered();
-    }
-}
-
-#[test]
-#[ignore = "`cargo xtask test package` makes the packages"]
-fn names_resolve_after_a_downgrade_in_a_container_without_dockers_rules_for_dns() {
-    require(
-        !is_before(6),
-        "an earlier release that leaves DNS to Docker's resolver",
-    );
-    let scene = with_live_restore(Scene::boot(&NAMES[..=A]));
-    let former = named("OVERLAY_FORMER_PACKAGE");
-    scene.0.share(&former, "former.deb").expect("a copy");
-    scene.sh(
-        A,
-        "systemctl restart docker; apt-get install --yes /share/overlay.deb",
-    );
-    scene.0.form_swarm().expect("a cluster");
-    scene.0.create_network("ours", "").expect("a network");
-    scene.sh(
-        A,
-        &format!("{RUN} --name peer box:1; {RUN} --name web box:1"),
-    );
-    await_stateless(&scene);
-
-    for step in [
-        "apt-get install --yes --allow-downgrades /share/former.deb",
-        "systemctl restart docker",
-    ] {
-        scene.sh(A, step);
-        scene.await_success(A, "overlay doctor");
-        scene.sh(
-            A,
-            &format!("{ASK}; systemctl stop overlay-agent; {ASK}; systemctl start overlay-agent"),
-        );
     }
 }

@@ -1,5 +1,7 @@
 //! The addresses by which a host and its containers know each other.
 
+use std::fs;
+
 use overlay_tests::{eventually, swarm::AGREED};
 
 use super::*;
@@ -175,27 +177,57 @@ fn a_container_on_a_bridge_cannot_send_vxlan_in_the_hosts_name() {
 }
 
 #[test]
-fn rules_for_the_alias_keep_it_or_fail_the_doctor() {
+fn rules_for_the_alias_fail_the_doctor_until_the_setting_keeps_it() {
     let mut scene = Scene::idle(|config| config);
     scene.add_bridge("docker_gwbridge", "172.18.0.1/16");
+    scene.script(LEGACY_BAN);
+    let refused = scene.host.start_agent().expect_err("a refusal");
+    let said = format!("{refused:#}");
+    assert!(said.contains("saddr 172.30.255.254"), "{said}");
+    assert!(said.contains("set `outside.legacy_addresses`"), "{said}");
+
+    scene.script("iptables -F FORWARD");
     scene.host.start_agent().expect("started");
     let one = scene.container("one", BLUE, &[]);
-
     scene.script(LEGACY_BAN);
+    scene.host.restart_agent().expect("restarted");
     assert!(scene.doctor_says("rules for release 0.4.0"));
     assert_eq!(scene.transit("one")[0], ip("172.18.128.1"));
 
-    one.detach(&scene.host, BLUE).expect("detached");
-    scene.script(LEGACY_BAN);
-    eventually(AGREED, "the alias", || {
-        scene.doctor_says("keeps the addresses")
-    });
-    one.attach(&scene.host, BLUE, &[]).expect("attached");
+    let usual = keep_legacy_addresses(&scene);
+    scene.host.restart_agent().expect("restarted");
     assert_eq!(lost(one.namespace(), both(&scene.outside)[0]).received, 0);
     scene.script("iptables -F FORWARD");
+    fs::write(scene.host.config_file(), usual).expect("written");
     scene.host.restart_agent().expect("restarted");
     assert_eq!(scene.transit("one")[0], ip("250.111.0.1"));
     scene.exchange_all(one.namespace()).expect("outside access");
+}
+
+#[test]
+fn a_data_directory_from_before_0_5_0_waits_for_the_setting() {
+    let mut scene = Scene::idle(|config| config);
+    scene.add_bridge("docker_gwbridge", "172.18.0.1/16");
+    let data_dir = scene.host.data_dir();
+    fs::create_dir_all(data_dir.join("endpoints")).expect("a directory");
+
+    let refused = scene.host.start_agent().expect_err("a refusal");
+
+    let said = format!("{refused:#}");
+    assert!(said.contains("is from a release before 0.5.0"), "{said}");
+    assert_eq!(fs::read_dir(&data_dir).expect("a listing").count(), 1);
+    keep_legacy_addresses(&scene);
+    scene.host.start_agent().expect("started");
+    let _one = scene.container("one", BLUE, &[]);
+    assert_eq!(scene.transit("one")[0], ip("250.111.0.1"));
+}
+
+/// Sets `outside.legacy_addresses`, and returns the configuration without it.
+fn keep_legacy_addresses(scene: &Scene) -> String {
+    let file = scene.host.config_file();
+    let usual = fs::read_to_string(&file).expect("the configuration");
+    fs::write(file, format!("{usual}\noutside.legacy_addresses: true\n")).expect("written");
+    usual
 }
 
 #[test]

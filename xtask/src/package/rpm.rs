@@ -8,19 +8,12 @@ use std::{
 use anyhow::Result;
 
 use super::{Compression, SOURCES, XZ_LEVEL, date, fill_in, tree::Tree};
-use crate::{files, process, workspace};
+use crate::{files, process};
 
 const SPEC: &str = "rpm/overlay.spec";
 
 pub(super) fn write(tree: &Tree, compression: Compression, directory: &Path) -> Result<PathBuf> {
-    let own = tree.source().join(SOURCES).join(SPEC);
-    let spec = if own.exists() {
-        fill_in(&own, tree)?
-    } else {
-        // The upgrade tests also package 0.1.0, which has neither the file nor this command.
-        fill_in(&workspace::root().join(SOURCES).join(SPEC), tree)?
-            .replace("overlay-agent check-upgrade", "true")
-    };
+    let spec = fill_in(&tree.source().join(SOURCES).join(SPEC), tree)?;
     let scratch = directory.join("rpmbuild");
     let path = scratch.join("overlay.spec");
     files::write(&path, &spec.replace("@DATE@", &date("%a %b %d %Y")?))?;

@@ -2,7 +2,7 @@
 
 use std::{env, time::UNIX_EPOCH};
 
-use super::{Options, Which, upgrade};
+use super::{Options, Which};
 
 /// The variables with the seeds of property tests and of generated tests. Both are 1 in all other runs.
 const SEEDS: [&str; 2] = ["PROPTEST_RNG_SEED", "OVERLAY_SEED"];
@@ -21,18 +21,12 @@ const WITH_FURTHER_KERNELS: [Which; 3] = [Which::Vm, Which::Arm64, Which::Cards]
 
 /// The runs of the night, or those of the suite that `options` names.
 pub(super) fn runs(options: &Options) -> Vec<Options> {
-    let run = |which, from: &str| Options {
+    let run = |which| Options {
         which: Some(which),
-        from: from.to_owned(),
         ..options.clone()
     };
-    let of_today = OF_THE_GATE.into_iter().chain(WITH_FURTHER_KERNELS);
-    let mut runs: Vec<Options> = of_today.map(|it| run(it, upgrade::LATEST)).collect();
-    runs.extend(upgrade::OLDER.map(|from| run(Which::Upgrade, from)));
-    let packaged = upgrade::OLDER
-        .into_iter()
-        .skip_while(|it| *it != upgrade::FIRST_PACKAGED);
-    runs.extend(packaged.map(|from| run(Which::Package, from)));
+    let suites = OF_THE_GATE.into_iter().chain(WITH_FURTHER_KERNELS);
+    let mut runs: Vec<Options> = suites.map(run).collect();
     runs.retain(|run| options.which.is_none() || run.which == options.which);
     runs
 }

@@ -102,7 +102,7 @@ pub(super) fn run(
         prepare(&suites, options, release.as_ref())
     })?;
     summary.add(phase);
-    let filterset = filterset(&suites, options, &needs.left_out);
+    let filterset = filterset(&suites, options);
     let mut command = nextest::command(&program, &targets, &filterset, is_privileged);
     command
         .args(options.full.then_some("--profile=gate"))
@@ -125,13 +125,6 @@ pub(super) fn run(
     print!("{report}");
     for (suite, error) in &unavailable {
         println!("could not run the suite {suite}: {error:#}");
-    }
-    if !needs.left_out.is_empty() {
-        println!(
-            "left out, because they are not about the release {}: {}",
-            options.from,
-            needs.left_out.join(" ")
-        );
     }
     if options.which.is_none()
         && options.filter.is_none()
@@ -269,18 +262,14 @@ fn prepare(
 }
 
 /// The tests of a run, in nextest's language. The list of the guests is filtered already.
-fn filterset(suites: &[Suite], options: &Options, left_out: &[&str]) -> String {
+fn filterset(suites: &[Suite], options: &Options) -> String {
     let selections = suites.iter().flat_map(|suite| suite.tests());
     let tests = selections
         .map(|it| it.filterset())
         .chain(["none()".to_owned()]);
     let mut parts = vec![format!("({})", tests.collect::<Vec<_>>().join(" | "))];
-    let left_out = left_out
-        .iter()
-        .chain(options.full.then_some(&GENERATED_DAYS));
-    parts.extend(left_out.map(|beginning| {
-        format!("not ((binary(=upgrade) | binary(=lifecycle)) & test(/^{beginning}/))")
-    }));
+    let without_days = || format!("not (binary(=lifecycle) & test(/^{GENERATED_DAYS}/))");
+    parts.extend(options.full.then(without_days));
     parts.extend(options.full.then(|| format!("not test(={LOGGING})")));
     match &options.filter {
         // `\u{…}` keeps every character a part of the name.

@@ -114,8 +114,6 @@ pub(super) struct Needs {
     /// Environment variables that name files.
     pub(super) files: Vec<(&'static str, PathBuf)>,
     pub(super) guests: Vec<Guest>,
-    /// Beginnings of the names of tests that are about other releases than the one that an upgrade begins with.
-    pub(super) left_out: Vec<&'static str>,
 }
 
 impl Suite {
@@ -270,19 +268,16 @@ impl Suite {
             }
             Self::Unit | Self::Program | Self::Netns | Self::Services => {}
             Self::Upgrade => {
-                let former = upgrade::programs(from)?;
-                needs.left_out = upgrade::left_out(&Binaries::within(&former)?)?;
-                needs.files.push((binaries::FORMER, former));
-                if !needs.left_out.contains(&upgrade::WITH_DOCKER) {
-                    packages::ensure(&["binutils", "rpm"], tooling.install())?;
-                    needs
-                        .files
-                        .extend(docker_swarm(debian::DEFAULT_RELEASE, settings)?);
-                    needs.files.push((
-                        "OVERLAY_FORMER_PACKAGE",
-                        upgrade::packages(from, tooling)?.deb,
-                    ));
-                }
+                packages::ensure(&["binutils", "rpm"], tooling.install())?;
+                let former = upgrade::packages(from, tooling)?;
+                needs.files.extend([
+                    (binaries::FORMER, upgrade::programs(from)?),
+                    (binaries::OUTDATED, upgrade::programs(upgrade::OUTDATED)?),
+                    ("OVERLAY_FORMER_PACKAGE", former.deb),
+                ]);
+                needs
+                    .files
+                    .extend(docker_swarm(debian::DEFAULT_RELEASE, settings)?);
                 needs.guests.extend(guests::upgrade(settings)?);
             }
             Self::Firewalls => {
@@ -308,10 +303,7 @@ impl Suite {
                     ("OVERLAY_PACKAGE", packages.deb),
                 ]);
             }
-            Self::Package => {
-                needs.files.extend(packaged(settings)?);
-                needs.left_out = upgrade::left_out(&Binaries::within(&upgrade::programs(from)?)?)?;
-            }
+            Self::Package => needs.files.extend(packaged(settings)?),
             Self::Arm64(kernel) => needs.guests.extend(guests::arm64(kernel, settings)?),
             Self::Engines(release) => {
                 needs.files.extend(docker_swarm(release, settings)?);

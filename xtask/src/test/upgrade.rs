@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use overlay_tests::{Binaries, binaries};
 
 use crate::{
@@ -19,55 +19,26 @@ use crate::{
 /// The latest release, 0.7.0.
 pub(super) const LATEST: &str = "bf5fd903";
 
-/// All releases before it.
-pub(super) const OLDER: [&str; 7] = [
-    "5d0eb7a",
-    FIRST_PACKAGED,
-    "0ec6b298",
-    "132201e9",
-    "04bf3d4a",
-    "32a1cb62",
-    "a55b46cd",
-];
-
-/// 0.1.0 with a Debian package.
-pub(super) const FIRST_PACKAGED: &str = "880d4438";
+/// A release from which no running node can be upgraded, 0.6.0.
+pub(super) const OUTDATED: &str = "a55b46cd";
 
 /// The test of an upgrade that needs Docker.
 pub(super) const WITH_DOCKER: &str = "release::udp_services";
-
-/// Tests that are only about the releases before a minor version, by the beginnings of their names.
-const ONLY_BEFORE: &[(&str, u32)] = &[("output_rules::", 4), ("opened_chains::", 5)];
-
-/// The same for the releases from a minor version on.
-const ONLY_SINCE: &[(&str, u32)] = &[
-    ("release::", 2),
-    (WITH_DOCKER, 6),
-    ("release::names_resolve_after_a_downgrade", 6),
-];
 
 const RELEASES: &str = "releases";
 
 /// The linker for eBPF programs, below `target`. All releases share it, because it takes long to build.
 const LINKER: &str = "tools/bin/bpf-linker";
 
-/// The tests that are not about the release of these programs.
-pub(super) fn left_out(former: &Binaries) -> Result<Vec<&'static str>> {
-    let mut tests = Vec::new();
-    for (table, is_before) in [(ONLY_BEFORE, true), (ONLY_SINCE, false)] {
-        for &(test, minor) in table {
-            if former.precede(minor)? != is_before {
-                tests.push(test);
-            }
-        }
-    }
-    Ok(tests)
-}
-
 /// The directory with the programs of `commit`. They are built once; programs that the environment names are used
 /// directly.
 pub(super) fn programs(commit: &str) -> Result<PathBuf> {
-    if let Some(named) = env::var_os(binaries::FORMER) {
+    let variable = if commit == OUTDATED {
+        binaries::OUTDATED
+    } else {
+        binaries::FORMER
+    };
+    if let Some(named) = env::var_os(variable) {
         return Ok(named.into());
     }
     let source = source(commit)?;
@@ -94,10 +65,6 @@ pub(super) fn programs(commit: &str) -> Result<PathBuf> {
 /// The packages of `commit`: its [`programs`], scripts and units.
 pub(super) fn packages(commit: &str, tooling: &ToolOptions) -> Result<Packages> {
     let source = source(commit)?;
-    ensure!(
-        source.join("overlay-agent/package/debian").is_dir(),
-        "{commit} has no Debian package; use {FIRST_PACKAGED} or a later commit"
-    );
     let binaries = Binaries::within(&programs(commit)?)?;
     package::of_programs("former", &source, &binaries, tooling)
 }

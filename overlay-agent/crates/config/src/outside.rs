@@ -24,7 +24,7 @@ pub struct OutsideSettings {
     pub gateway: Option<HostGateway>,
     /// `None`: the agent chooses the pools, and chooses again if the host's routes change.
     pub pools: Option<TransitPools>,
-    /// Whether the host keeps the addresses of 0.4.0; `None`: if it has had them, or its rules name them.
+    /// Whether the host keeps the addresses of 0.4.0; `None`: if it has had them.
     pub legacy_addresses: Option<bool>,
 }
 

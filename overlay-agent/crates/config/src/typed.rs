@@ -188,8 +188,7 @@ pub(super) struct Outside {
     /// Default: depends on the host
     pub(super) gateway: Option<HostGateway>,
     /// Whether the host keeps [the legacy addresses](upgrades.md#legacy-addresses) for traffic between the host and its containers.
-    /// By default, a host uses these legacy addresses if it was upgraded, or if its firewall rules mention them. The agent remembers
-    /// this choice.
+    /// By default, a host uses these legacy addresses if it has used them so far. The agent remembers this choice.
     ///
     /// Default: depends on the host
     pub(super) legacy_addresses: Option<bool>,

@@ -230,7 +230,7 @@ pub struct Claim {
     pub task: Option<TaskClaim>,
     #[serde(default)]
     pub origin: Origin,
-    /// Position of its lease in the managers' log. Nodes of release 0.1 let the claim with the greatest one win.
+    /// Position of its lease in the managers' log.
     pub index: u64,
 }
 

@@ -124,7 +124,7 @@ impl ClusterService {
     pub const YIELDED: &str = "overlay.docker.yielded";
 
     /// The label with the ports that Docker's routing mesh does not publish for any service, listed like [`Self::YIELDED`].
-    /// Managers before 0.6.0 do not set it, and then all ports count as Docker's.
+    /// Without it, all ports count as Docker's.
     pub const OWN_PORTS: &str = "overlay.docker.own-ports";
 
     /// The label with the tasks that Docker's managers have decided to end and that still run, separated by commas.

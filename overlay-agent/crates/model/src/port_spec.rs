@@ -47,7 +47,7 @@ impl From<PortSpec> for PortRequest {
     }
 }
 
-/// Releases without ranges and clients refuse unknown fields, so JSON has these only where they say something.
+/// JSON has ranges and clients only where they say something.
 impl Serialize for PortSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let is_complete = !serializer.is_human_readable();
@@ -84,8 +84,7 @@ impl PortSpec {
         }
     }
 
-    /// The longest range that is requested port by port. 0.1.0 (5d0eb7a) knows no others, so commands and scripts for it
-    /// find what they expect.
+    /// The longest range that is requested port by port. Scripts rely on finding such ports listed singly.
     pub const LONGEST_SPLIT: u16 = 16;
 
     /// Its ports one by one if it is a short range, otherwise itself.

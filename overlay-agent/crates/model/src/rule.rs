@@ -89,7 +89,7 @@ fn words(list: &str) -> Result<Vec<&str>, String> {
     Ok(words)
 }
 
-/// The keywords in a list that are not in lower case. Releases before 0.6.0 took them for names.
+/// The keywords in a list that are not in lower case. They may be meant as names.
 pub fn capitalised_keywords(list: &str) -> impl Iterator<Item = &str> {
     let words = words(list).unwrap_or_default().into_iter();
     let peers = words.map(|word| word.split_once(':').map_or(word, |(peer, _)| peer));

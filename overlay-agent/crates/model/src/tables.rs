@@ -224,9 +224,6 @@ pub struct NodeEntry {
     pub dns_ifindex: u32,
     /// The ingress network, through which nodes forward traffic from outside.
     pub ingress: Option<Vni>,
-    /// For IPv4 and IPv6: whether the host has bans that hold even for XDP and direct server return.
-    #[serde(default)]
-    pub has_bans: [bool; 2],
     /// For IPv4 and IPv6.
     #[serde(default)]
     pub direct: [crate::DirectPath; 2],

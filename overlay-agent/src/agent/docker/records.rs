@@ -409,13 +409,6 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_began_with_32a1cb62_keeps_dockers_addresses() {
-        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-32a1cb62");
-
-        assert!(!crate::owner::Store::has_legacy_addresses(&data).unwrap());
-    }
-
-    #[test]
     fn an_identifier_never_leads_to_another_file() {
         let directory = tempfile::tempdir().unwrap();
         let records = Records::open(directory.path()).unwrap();

@@ -2,7 +2,7 @@
 //! that have contacted it, and every node has those of the managers.
 
 use overlay_api::types::Check;
-use overlay_cluster::server::DuplicateNode;
+use overlay_cluster::server::{DuplicateNode, OLDEST_RELEASE};
 
 use super::{KnownNode, Report, duration, list};
 use crate::doctor::{fail, ok, warn};
@@ -104,20 +104,18 @@ pub(super) fn clocks(report: &Report) -> Check {
 
 pub(super) fn versions(report: &Report) -> Check {
     const NAME: &str = "versions";
-    let others = report
-        .others()
-        .filter_map(|node| Some((node.name.as_str(), node.agent.as_ref()?.version.as_deref())));
-    let own = ("this node", Some(report.version.as_str()));
-    let all: Vec<(&str, Option<&str>)> = std::iter::once(own).chain(others).collect();
-    let newest = all
-        .iter()
-        .filter_map(|(_, version)| *version)
-        .max_by_key(|text| numbers(text));
+    let others = report.others().filter_map(|node| {
+        let version = node.agent.as_ref()?.version.as_deref()?;
+        Some((node.name.as_str(), version))
+    });
+    let own = ("this node", report.version.as_str());
+    let all: Vec<(&str, &str)> = std::iter::once(own).chain(others).collect();
+    let versions = all.iter().map(|(_, version)| *version);
+    let newest = versions.max_by_key(|text| numbers(text));
     let newest = newest.unwrap_or(&report.version);
-    let is_older = |version: Option<&str>| version.is_none_or(|it| numbers(it) < numbers(newest));
     let older: Vec<_> = all
         .iter()
-        .filter(|(_, version)| is_older(*version))
+        .filter(|(_, version)| numbers(version) < numbers(newest))
         .collect();
     if older.is_empty() {
         let names = all[1..].iter().map(|(name, _)| *name);
@@ -126,17 +124,30 @@ pub(super) fn versions(report: &Report) -> Check {
             agreement(report, &format!("{newest} on this node and on"), names),
         );
     }
-    let reported = older.iter().map(|(name, version)| match version {
-        Some(version) => format!("{name} runs {version}"),
-        None => format!("{name} runs an unknown older version"),
-    });
+    let reported = list(
+        older
+            .iter()
+            .map(|(name, version)| format!("{name} runs {version}")),
+    );
+    if older.iter().any(|(_, version)| is_unsupported(version)) {
+        return fail(
+            NAME,
+            format!("managers with {newest} refuse nodes before {OLDEST_RELEASE}: {reported}"),
+            format!("install {OLDEST_RELEASE} on those nodes, and then {newest}"),
+        );
+    }
     warn(
         NAME,
-        format!("not all nodes run {newest}: {}", list(reported)),
+        format!("not all nodes run {newest}: {reported}"),
         format!(
             "finish the upgrade: install {newest} on each outdated node and restart its agent, one node at a time"
         ),
     )
+}
+
+/// Whether nodes with this version do not work with this one.
+pub(crate) fn is_unsupported(version: &str) -> bool {
+    numbers(version) < numbers(OLDEST_RELEASE)
 }
 
 /// Major, minor and further numbers of a version.

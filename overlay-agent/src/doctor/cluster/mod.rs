@@ -8,6 +8,7 @@ pub(super) mod survey;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::agents::is_unsupported;
 use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
@@ -71,7 +72,6 @@ pub(crate) struct KnownNode {
 
 #[derive(Clone, Debug)]
 pub(crate) struct AgentReport {
-    /// `None` for an older agent, which does not report its version.
     pub(crate) version: Option<String>,
     /// Seconds by which its clock is ahead of this node's; negative: behind.
     pub(crate) ahead: Option<i64>,

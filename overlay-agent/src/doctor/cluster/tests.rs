@@ -28,7 +28,7 @@ fn healthy() -> Report {
         control: ([192, 0, 2, number], 2377).into(),
         gossip: ([192, 0, 2, number], 7946).into(),
         agent: (number > 1).then(|| AgentReport {
-            version: Some("0.2.0".to_owned()),
+            version: Some("0.8.0".to_owned()),
             ahead: Some(1),
         }),
         seen: (number > 1).then_some(Duration::ZERO),
@@ -44,7 +44,7 @@ fn healthy() -> Report {
     };
     Report {
         this: id(1),
-        version: "0.2.0".to_owned(),
+        version: "0.8.0".to_owned(),
         now: NOW,
         certificate: Some(Validity {
             not_before: NOW - 30 * DAY,
@@ -119,7 +119,7 @@ fn a_healthy_swarm() {
 ✓ manager log: up to date on b and c
 ✓ nodes: all 4 reachable
 ✓ clocks: this node is within 5 s of b, c and d
-✓ versions: 0.2.0 on this node and on b, c and d
+✓ versions: 0.8.0 on this node and on b, c and d
 ✓ certificate: valid for another 60 days; renewed automatically
 "
     );
@@ -336,13 +336,26 @@ fn clocks_differ() {
 fn versions_differ() {
     let mut report = healthy();
     report.nodes[1].agent.as_mut().unwrap().version = Some("0.10.0".to_owned());
-    report.nodes[2].agent.as_mut().unwrap().version = None;
+    report.nodes[2].agent.as_mut().unwrap().version = Some("0.7.0".to_owned());
     report.nodes[3].agent.as_mut().unwrap().version = Some("0.10.0".to_owned());
     assert_eq!(
         problems(&report),
         "\
-! versions: not all nodes run 0.10.0: this node runs 0.2.0 and c runs an unknown older version
+! versions: not all nodes run 0.10.0: this node runs 0.8.0 and c runs 0.7.0
   → finish the upgrade: install 0.10.0 on each outdated node and restart its agent, one node at a time
+"
+    );
+}
+
+#[test]
+fn a_node_is_too_old() {
+    let mut report = healthy();
+    report.nodes[2].agent.as_mut().unwrap().version = Some("0.6.0".to_owned());
+    assert_eq!(
+        problems(&report),
+        "\
+✗ versions: managers with 0.8.0 refuse nodes before 0.7.0: c runs 0.6.0
+  → install 0.7.0 on those nodes, and then 0.8.0
 "
     );
 }

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use ipnet::IpNet;
 use overlay_api::types::Check;
 use overlay_kernel::netlink::Socket;
 use overlay_model::{
@@ -19,11 +18,9 @@ use super::{
 use crate::{
     doctor::{fail, finding, some_of, warn},
     host_network::{
-        GATEWAY_NAME,
-        boot::has_data_plane,
-        docker_gateway,
+        GATEWAY_NAME, docker_gateway,
         docker_ranges::bridge,
-        firewall::{DOCKER_USER, Firewall, Opening, listing::Ruleset, nft_command},
+        firewall::{DOCKER_USER, Firewall, Opening, nft_command},
         front, interface_name, is_our_name,
         routes::everywhere,
     },
@@ -128,27 +125,12 @@ pub(super) fn checks(
     checks
 }
 
-/// The closed chains that nft does not list, and those that an earlier release has opened.
+/// The closed chains that nft does not list.
 pub(super) fn openings(firewall: &Firewall) -> impl Iterator<Item = Check> {
-    let closed = firewall.legacy_openings().map(|Opening { chain, commands }| {
+    firewall.legacy_openings().map(|Opening { chain, commands }| {
         let detail = format!("{chain} drops what it does not know, and lacks a rule for packets from or to {GATEWAY_NAME}");
         fail(NAME, detail, remedy(&commands))
-    });
-    let opened = firewall
-        .former_openings()
-        .map(|Opening { chain, commands }| {
-            warn(
-                NAME,
-                format!(
-                    "{chain} has rules that release 0.4.0 has added, which open all published ports"
-                ),
-                format!(
-                    "delete the rules with the comment `overlay`; {}",
-                    remedy(&commands)
-                ),
-            )
-        });
-    closed.chain(opened)
+    })
 }
 
 /// The address of a container on Docker's gateway: the first one, behind those of the host and the routing mesh.
@@ -311,7 +293,7 @@ fn judge(rules: &Rules<'_>, traffic: &Traffic<'_>, doubts: &mut Doubts) -> Optio
     }
     // A rule that opens the way before a chosen drop would also skip the rules behind it.
     let advice = if last.is_catch_all() && last.hook == "forward" {
-        remedy(&[command(example, &last, true)])
+        remedy(&[command(example, &last)])
     } else {
         "delete that rule, or make an exception for this traffic".to_owned()
     };
@@ -422,42 +404,9 @@ fn published(
     checks
 }
 
-/// The commands that a host needs whose forward chains have not seen containers so far. They open what was open until then.
-pub(super) fn first_openings(ruleset: &Ruleset, pools: &[IpNet]) -> Vec<String> {
-    let mut own = ruleset.clone();
-    own.chains.retain(|chain| {
-        chain.table != "firewalld"
-            && (chain.family == "inet" || chain.name != "FORWARD")
-            && chain.hook.as_ref().is_none_or(|hook| hook == "forward")
-    });
-    let rules = Rules::new(&own);
-    let legacy = TransitPools {
-        are_legacy: true,
-        ..TransitPools::default()
-    };
-    let mut commands = BTreeSet::new();
-    for pool in pools {
-        let uplink = Uplink::find(pool.addr().is_ipv4(), None);
-        let container = transit_address(*pool, 1).unwrap_or(pool.addr());
-        let [requests, replies] = egress((container, GATEWAY_NAME), legacy, &uplink, &[]);
-        let [clients, _] = ingress(legacy, &uplink, &[]);
-        for packets in [&[requests.example][..], &[replies.example], &clients.all] {
-            if let Verdict::Dropped(rule) = rules.best(packets.iter().copied()) {
-                commands.insert(command(&packets[0], &rule, false));
-            }
-        }
-    }
-    commands.extend(
-        Firewall::read()
-            .iptables_openings()
-            .flat_map(|it| it.commands),
-    );
-    commands.into_iter().collect()
-}
-
-/// Accepts such packets just before the rule, so that earlier bans hold. With `is_narrow`, containers only get the device that
+/// Accepts such packets just before the rule, so that earlier bans hold. Containers only get the device that
 /// leads to the internet, and replies need a connection.
-fn command(packet: &Packet<'_>, rule: &Rule, is_narrow: bool) -> String {
+fn command(packet: &Packet<'_>, rule: &Rule) -> String {
     let Rule {
         table,
         chain,
@@ -465,9 +414,7 @@ fn command(packet: &Packet<'_>, rule: &Rule, is_narrow: bool) -> String {
         ..
     } = rule;
     let devices = match packet.path {
-        Path::Forward(from, to)
-            if is_gateway(from) && is_narrow && !packet.is_established && !to.is_empty() =>
-        {
+        Path::Forward(from, to) if is_gateway(from) && !packet.is_established && !to.is_empty() => {
             vec![('i', from), ('o', to)]
         }
         Path::Forward(from, _) if is_gateway(from) => vec![('i', from)],
@@ -511,24 +458,4 @@ fn remedy(commands: &[String]) -> String {
         "to allow that traffic, run `{}`, and save the rules",
         commands.join("; ")
     )
-}
-
-/// Fails if traffic passes by rules that 0.4.0 has added where Docker adds none.
-pub(crate) fn check_opened_chains() -> anyhow::Result<()> {
-    if !has_data_plane() {
-        return Ok(());
-    }
-    let commands: Vec<String> = Firewall::read()
-        .former_openings()
-        .flat_map(|it| it.commands)
-        .collect();
-    anyhow::ensure!(
-        commands.is_empty(),
-        "the upgrade has stopped, and has changed nothing: release 0.4.0 has opened forward chains of this host that this \
-         release leaves to you. Rules for packets from {GATEWAY_NAME} let containers out, and those for packets to it open \
-         all published ports. Add the rules that you want, at least one for each chain and direction, save them with the others, and try \
-         again:\n{}",
-        commands.join("\n")
-    );
-    Ok(())
 }

@@ -5,7 +5,6 @@ mod evaluate;
 mod forward;
 mod input;
 mod missed;
-mod old_output;
 mod packet;
 mod prerouting;
 mod rule;
@@ -19,20 +18,18 @@ use overlay_api::types::{Check, CheckKind};
 use overlay_kernel::{netlink::Socket, xfrm::ESP_PORT};
 use overlay_model::{PortKey, TransitPools, transit_address};
 
+pub(crate) use self::evaluate::Verdict;
 use self::{
     doubts::Doubts,
     evaluate::Rules,
     packet::{Packet, Path},
 };
-pub(crate) use self::{evaluate::Verdict, forward::check_opened_chains};
 use super::{ok, some_of, subnets::subnets, warn};
 use crate::{
     host_network::{
-        DNS_ADDRESSES, GATEWAY_NAME, RULES_TABLE,
-        boot::has_data_plane,
-        docker_gateway,
-        firewall::{DOCKER_USER, Firewall, legacy_listings, listing::Ruleset, listings},
-        front, host_address, is_own_table, nft_text, nft_text_with_elements,
+        DNS_ADDRESSES, GATEWAY_NAME, docker_gateway,
+        firewall::{DOCKER_USER, Firewall, legacy_listings, listing::Ruleset},
+        front, host_address, is_own_table, nft_text,
         port_users::Listeners,
     },
     shared::Shared,
@@ -125,14 +122,6 @@ pub(crate) fn firewall(
     checks.extend(pools.and_then(|pools| input::loopback(&rules, pools, &mut doubts)));
     checks.extend(flowtable(&ruleset));
     checks.extend(prerouting::at_ports(shared, &ruleset));
-    // Output rules for Docker's ranges are not meant for containers.
-    if let Some(pools) = shared.transit_pools().filter(|pools| pools.need_alias()) {
-        let commands = lapsed_rules(&ruleset, &pools.iter().collect::<Vec<_>>());
-        checks.extend(
-            (!commands.is_empty())
-                .then(|| warn(NAME, LAPSED, format!("run `{}`", commands.join("; ")))),
-        );
-    }
     checks.extend(unseen_sources(shared, &ruleset));
     checks.extend(doubts.checks());
     // A chain of the family `inet` gives the same finding for IPv4 and IPv6.
@@ -151,54 +140,6 @@ pub(crate) fn firewall(
         distinct.push(ok(NAME, detail));
     }
     distinct
-}
-
-const LAPSED: &str = "the host forwards the packets of containers, so its output rules for transit addresses do not apply to them";
-
-/// The commands that put such rules into force.
-fn lapsed_rules(ruleset: &Ruleset, pools: &[IpNet]) -> Vec<String> {
-    let with_sets = old_output::needs_sets(ruleset)
-        .then(|| nft_text_with_elements(&["ruleset"]))
-        .flatten();
-    let mut native = with_sets.map_or_else(|| ruleset.clone(), |it| without_ours(&it));
-    let mut commands = Vec::new();
-    for table in ["raw", "mangle", "nat", "filter"] {
-        for (program, listing) in listings(table) {
-            let rules = Ruleset::read_iptables(program, table, &listing);
-            native.chains.retain(|chain| {
-                program != format!("{}tables-nft", chain.family)
-                    || chain.table != table
-                    || chain.name != "OUTPUT"
-            });
-            commands.extend(old_output::commands(&rules, pools));
-        }
-    }
-    commands.extend(old_output::commands(&native, pools));
-    commands
-}
-
-/// Fails if an earlier release lets containers pass the host's output rules, and some that are meant for them would lapse, or a
-/// forward chain would stop them.
-pub(crate) fn check_output_rules() -> anyhow::Result<()> {
-    let earlier = ["ip", "ip6"]
-        .map(|family| nft_text(&["chain", family, RULES_TABLE, "copies"]).unwrap_or_default());
-    let pools: Vec<IpNet> = earlier.concat().split(' ').flat_map(str::parse).collect();
-    if pools.is_empty() || !has_data_plane() {
-        return Ok(());
-    }
-    let ruleset = foreign_rules().unwrap_or_default();
-    let mut commands = lapsed_rules(&ruleset, &pools);
-    commands.extend(forward::first_openings(&ruleset, &pools));
-    anyhow::ensure!(
-        commands.is_empty(),
-        "the upgrade has stopped, and has changed nothing: with this release, {LAPSED}, and its forward rules do. Add these rules, save them with \
-         the others, and try again:\n{}",
-        commands.join("\n")
-    );
-    tracing::warn!(
-        "with this release, containers and published ports pass the host's forward rules, and no longer its output rules"
-    );
-    Ok(())
 }
 
 /// Offloaded packets skip the agent's rules, too.
@@ -355,15 +296,11 @@ pub(crate) fn verdict_for_client(
     Some(Rules::new(&foreign_rules()?).verdict(&packet))
 }
 
+/// The host's rules without the agent's own tables.
 fn foreign_rules() -> Option<Ruleset> {
-    Some(without_ours(&nft_text(&["ruleset"])?))
-}
-
-/// A listing without the agent's own tables.
-fn without_ours(listing: &str) -> Ruleset {
-    let mut ruleset = Ruleset::read(listing);
+    let mut ruleset = Ruleset::read(&nft_text(&["ruleset"])?);
     ruleset.chains.retain(|chain| !is_own_table(&chain.table));
-    ruleset
+    Some(ruleset)
 }
 
 /// `is_gateway_used`: whether containers or published ports are behind our gateway.

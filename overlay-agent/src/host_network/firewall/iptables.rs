@@ -8,10 +8,7 @@ use serde_json::Value;
 use super::{
     Opening, incompatible,
     nftables::names,
-    placement::{
-        Chains, DOCKER_USER, FORMER_ENDING, ISOLATION, OWN_CHAIN, OWN_ISOLATION, OWN_KNOWN,
-        is_former, jumps,
-    },
+    placement::{Chains, DOCKER_USER, ISOLATION, OWN_CHAIN, OWN_ISOLATION, OWN_KNOWN, jumps},
 };
 use crate::host_network::{
     docker_ranges::BRIDGES,
@@ -78,15 +75,6 @@ impl Filter {
         })
     }
 
-    /// Those of `FORWARD` and `DOCKER-USER`.
-    pub(super) fn rules(&self) -> impl Iterator<Item = &String> {
-        self.chains
-            .user
-            .iter()
-            .flatten()
-            .chain(&self.chains.forward)
-    }
-
     /// Whether Docker's rule for the subnet of a bridge is there.
     pub(super) fn masquerades(&self, subnet: IpNet) -> bool {
         let is_dockers = |rule: &String| {
@@ -117,10 +105,6 @@ impl Filter {
 
     pub(super) fn is_in_nftables(&self) -> bool {
         self.program.ends_with("-nft")
-    }
-
-    pub(super) fn has_former_rules(&self) -> bool {
-        self.chains.forward.iter().any(|rule| is_former(rule))
     }
 
     /// What the administrator has to add, if `FORWARD` is closed and the agent leaves it so.
@@ -203,8 +187,7 @@ fn is_for_front(rule: &str) -> bool {
         it.prefix_len() == it.max_prefix_len()
             && IpNet::new_assert(it.addr(), it.prefix_len() - 2).network() == it.addr()
     };
-    ["-j ACCEPT", FORMER_ENDING].contains(&ending)
-        && source.trim_start_matches("-s ").parse().is_ok_and(is_front)
+    ending == "-j ACCEPT" && source.trim_start_matches("-s ").parse().is_ok_and(is_front)
 }
 
 /// The rules of iptables-legacy that concern ours. They change without a notification.
@@ -223,13 +206,7 @@ pub(super) fn legacy_rules() -> Vec<String> {
     rules
 }
 
-/// Each program that has this table, with its rules.
-pub(crate) fn listings(table: &str) -> impl Iterator<Item = (&'static str, String)> {
-    let arguments = format!("--table {table} --list-rules");
-    programs(table).filter_map(move |(program, _)| Some((program, run(program, &arguments).ok()?)))
-}
-
-/// The same for iptables-legacy alone.
+/// The rules of this table, from each program of iptables-legacy that has it.
 pub(crate) fn legacy_listings(table: &str) -> impl Iterator<Item = String> {
     let arguments = format!("--table {table} --list-rules");
     legacy_programs(table).flat_map(move |(program, _)| run(program, &arguments))

@@ -22,7 +22,7 @@ use overlay_model::TransitPools;
 
 use self::{iptables::Filter, nftables::ForwardChain};
 pub(crate) use self::{
-    iptables::{legacy_listings, listings},
+    iptables::legacy_listings,
     placement::{DOCKER_USER, OWN_CHAIN},
 };
 use super::{
@@ -32,7 +32,7 @@ use super::{
     rules::DockerRules,
 };
 
-/// The comment of our rule in firewalld's chain, and of all that 0.4.0 has added to others' chains.
+/// The comment of our rule in firewalld's chain.
 const COMMENT: &str = "overlay";
 
 #[derive(Debug)]
@@ -87,14 +87,6 @@ impl Firewall {
         })
     }
 
-    /// Whether a forward rule of iptables names the addresses of 0.4.0.
-    pub(super) fn has_legacy_rules(&self) -> bool {
-        self.filters
-            .iter()
-            .flat_map(Filter::rules)
-            .any(|rule| super::legacy::is_named_in(rule))
-    }
-
     pub(super) fn of_docker(&self, pools: TransitPools) -> DockerRules {
         let usual = BRIDGES
             .into_iter()
@@ -130,55 +122,21 @@ impl Firewall {
 
     /// For the closed chains of iptables-legacy, which nft does not list.
     pub(crate) fn legacy_openings(&self) -> impl Iterator<Item = Opening> {
-        self.openings(|filter| !filter.is_in_nftables())
-    }
-
-    /// For those of both backends.
-    pub(crate) fn iptables_openings(&self) -> impl Iterator<Item = Opening> {
-        self.openings(|_| true)
-    }
-
-    /// For the chains that 0.4.0 has opened, and this release does not.
-    pub(crate) fn former_openings(&self) -> impl Iterator<Item = Opening> {
-        let chains = self
-            .of_administrator()
-            .filter_map(ForwardChain::former_opening);
-        self.openings(Filter::has_former_rules).chain(chains)
-    }
-
-    fn openings(&self, is_wanted: fn(&Filter) -> bool) -> impl Iterator<Item = Opening> {
         (self.filters.iter())
-            .filter(move |it| is_wanted(it) && (it.is_v4 || forwarding::is_on(false)))
+            .filter(|it| !it.is_in_nftables() && (it.is_v4 || forwarding::is_on(false)))
             .filter_map(|it| it.opening(self.has_docker_run))
-    }
-
-    fn of_administrator(&self) -> impl Iterator<Item = &ForwardChain> {
-        self.chains.iter().filter(|chain| !chain.is_firewalld())
-    }
-
-    /// Removes the rules of 0.4.0 that the administrator has replaced.
-    pub(crate) fn remove_replaced_rules(&self) {
-        let replaced = self
-            .of_administrator()
-            .filter(|it| it.former_opening().is_none());
-        for name in removed(replaced.map(ForwardChain::remove_rules)) {
-            tracing::info!("removed an earlier release's {name}");
-        }
     }
 
     /// Returns the names of what was removed.
     pub(super) fn remove_rules(&self) -> Vec<String> {
         let filters = self.filters.iter().map(Filter::remove_rules);
-        removed(filters.chain(self.chains.iter().map(ForwardChain::remove_rules)))
+        let firewalld = self.chains.iter().filter(|chain| chain.is_firewalld());
+        let results = filters.chain(firewalld.map(ForwardChain::close_firewalld));
+        let warn = |error: &io::Error| tracing::warn!(%error, "could not remove the agent's firewall rules");
+        results
+            .filter_map(|it| it.inspect_err(warn).ok()?)
+            .collect()
     }
-}
-
-fn removed(results: impl Iterator<Item = io::Result<Option<String>>>) -> Vec<String> {
-    let warn =
-        |error: &io::Error| tracing::warn!(%error, "could not remove the agent's firewall rules");
-    results
-        .filter_map(|it| it.inspect_err(warn).ok()?)
-        .collect()
 }
 
 /// False if clients from outside may arrive at a bridge of Docker's, because an administrator has added a NIC to it.

@@ -4,7 +4,7 @@ use std::{io, ops::Range};
 
 use serde_json::{Value, json};
 
-use super::{COMMENT, Opening, nft_command, run};
+use super::{COMMENT, run};
 use crate::host_network::{RULES_TABLE, gateway::NEAR, nft};
 
 /// Priorities of chains for bans, such as fail2ban's. Lower ones are those of `mangle` and of kube-proxy.
@@ -73,43 +73,12 @@ impl ForwardChain {
         }
     }
 
-    /// The rules that 0.4.0 has added, unless the administrator has since said what may pass in each direction.
-    pub(super) fn former_opening(&self) -> Option<Opening> {
-        let (own, theirs): (Vec<_>, Vec<_>) = self.rules().into_iter().partition(is_ours);
-        let has_side = |side| {
-            let mut admitting = theirs.iter().filter(|rule| admits_gateway(rule));
-            admitting.any(|rule| names_gateway(rule, side))
-        };
-        if own.is_empty() || has_side("iif") && has_side("oif") {
-            return None;
-        }
-        let [family, table, chain] = names(&self.0);
-        let command = |rule: &Value| {
-            let side = rule["expr"][0]["match"]["left"]["meta"]["key"].as_str();
-            let has_states = kinds(rule).filter(|kind| *kind == "match").count() > 1;
-            nft_command(&format!(
-                "add rule {family} {table} {chain} position {} {} {NEAR} {}accept",
-                rule["handle"],
-                side.unwrap_or_default(),
-                if has_states {
-                    "ct state established,related "
-                } else {
-                    ""
-                }
-            ))
-        };
-        Some(Opening {
-            chain: format!("chain {chain} of table {family} {table}"),
-            commands: own.iter().map(command).collect(),
-        })
-    }
-
-    pub(super) fn remove_rules(&self) -> io::Result<Option<String>> {
+    /// Undoes [`Self::open_firewalld`], and returns what it has removed.
+    pub(super) fn close_firewalld(&self) -> io::Result<Option<String>> {
         let own = self.rules().into_iter().filter(is_ours);
         let commands: Vec<Value> = own.map(|rule| json!({"delete": {"rule": rule}})).collect();
         if commands.is_empty() {
-            let has_left = self.is_firewalld()
-                && firewalld(&format!("removeInterface ss {ZONE} {NEAR}")).is_ok();
+            let has_left = firewalld(&format!("removeInterface ss {ZONE} {NEAR}")).is_ok();
             return Ok(has_left.then(|| format!("interface {NEAR} in zone {ZONE} of firewalld")));
         }
         nft::execute(&commands).map_err(io::Error::other)?;
@@ -125,17 +94,14 @@ fn is_ours(rule: &Value) -> bool {
 }
 
 fn admits_gateway(rule: &Value) -> bool {
-    names_gateway(rule, "") && kinds(rule).any(|kind| ["accept", "jump", "goto"].contains(&kind))
+    names_gateway(rule) && kinds(rule).any(|kind| ["accept", "jump", "goto"].contains(&kind))
 }
 
-/// Whether a rule selects the gateway by a key that begins with `side`.
-fn names_gateway(rule: &Value, side: &str) -> bool {
+fn names_gateway(rule: &Value) -> bool {
     let expressions = rule["expr"].as_array().into_iter().flatten();
     expressions.map(|it| &it["match"]).any(|it| {
         it["op"] == "=="
-            && it["left"]["meta"]["key"]
-                .as_str()
-                .is_some_and(|key| key.starts_with(side))
+            && it["left"]["meta"]["key"].is_string()
             && it["right"].to_string().contains(NEAR)
     })
 }

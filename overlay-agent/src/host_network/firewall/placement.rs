@@ -13,9 +13,6 @@ pub(crate) const OWN_CHAIN: &str = "OVERLAY-FORWARD";
 pub(super) const OWN_ISOLATION: &str = "OVERLAY-ISOLATION";
 pub(super) const OWN_KNOWN: &str = "OVERLAY-CT";
 
-/// Of the rules of 0.4.0.
-pub(super) const FORMER_ENDING: &str = "-m comment --comment overlay -j ACCEPT";
-
 /// Up to Docker 28, the first chain sends packets from each bridge to the second, which drops those for any other bridge.
 pub(super) const ISOLATION: [&str; 2] = ["DOCKER-ISOLATION-STAGE-1", "DOCKER-ISOLATION-STAGE-2"];
 
@@ -185,13 +182,7 @@ fn is_ours(rule: &String) -> bool {
         && ([OWN_CHAIN, OWN_KNOWN, DOCKER_USER]
             .iter()
             .any(|it| jumps(it).contains(rule))
-            || *rule == isolation()
-            || is_former(rule))
-}
-
-/// Whether 0.4.0 has written a rule.
-pub(super) fn is_former(rule: &str) -> bool {
-    rule.contains(NEAR) && rule.ends_with(FORMER_ENDING)
+            || *rule == isolation())
 }
 
 #[cfg(test)]

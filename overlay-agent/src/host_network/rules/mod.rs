@@ -18,24 +18,22 @@ use overlay_datapath::control::Action;
 use overlay_model::{Forwarded, PortKey, TransitPools};
 use serde_json::Value;
 
-use self::chains::{Chain, Table, Uses, family, hook};
+use self::chains::{Chain, Table, Uses, family};
 use super::{
     forwarding::Forwarding,
-    gateway::NEAR,
     nft::{self, RulesError},
 };
 
 /// Name of all tables.
 pub(crate) const TABLE: &str = "overlay";
 
-/// The family of the guard's table. Earlier releases leave it alone, so it outlives a downgrade as the sysctls do.
+/// The family of the guard's table.
 const GUARD: &str = "inet";
 
 /// Prefix of the comment of each of our rules; a hash of its chain follows.
 const COMMENT: &str = "overlay:";
 
-/// The table that keeps containers from the host's loopback addresses while programs of earlier releases run. Those let such packets
-/// pass, and a downgrade leaves this table as it leaves the gateway's `route_localnet`.
+/// A table that 0.7.0 leaves in the kernel, and in saved rulesets. It drops only what the programs drop anyway.
 const LOOPBACK: &str = "table ip overlay_loopback";
 
 /// Whether a table of any family is the agent's.
@@ -93,9 +91,6 @@ impl Rules {
         for table in self.tables(pools, forwarded) {
             let chains = [table.chains(), self.changing(&table, forwarded)].concat();
             done = done.or(self.ensure_table(family(table.is_v4()), &chains)?);
-        }
-        if done.is_some() {
-            close_loopback()?;
         }
         (self.pools, self.uses) = (pools, Uses::of(forwarded));
         Ok(done)
@@ -198,15 +193,6 @@ pub(crate) fn release(ports: impl IntoIterator<Item = PortKey>) -> Result<(), Ru
         )
     };
     nft::load(&ports.into_iter().map(insert).collect::<String>())
-}
-
-fn close_loopback() -> Result<(), RulesError> {
-    let hook = hook("nat", "prerouting", -120);
-    let chain =
-        format!("chain containers {{ {hook} ip daddr 127.0.0.0/8 iifname \"{NEAR}\" drop; }}");
-    nft::load(&format!(
-        "{LOOPBACK}\nflush {LOOPBACK}\n{LOOPBACK} {{\n{chain}\n}}\n"
-    ))
 }
 
 fn remove_table(family: &'static str) -> Result<bool, RulesError> {

@@ -476,22 +476,16 @@ async fn port_changed(monitor: Option<&mut PortMonitor>) -> SocketAddr {
 }
 
 fn api_partner(member: &Member, obstacle: Obstacle) -> UnreachablePartner {
-    let (cause, inbound, outbound) = match obstacle {
-        Obstacle::Blocked {
-            is_in_udp: true,
-            inbound,
-            outbound,
-        } => (EspLoss::UdpBlocked, inbound, outbound),
-        Obstacle::Blocked {
-            inbound, outbound, ..
-        } => (EspLoss::EspBlocked, inbound, outbound),
-        Obstacle::OldRelease => (EspLoss::OldRelease, true, true),
+    let cause = if obstacle.is_in_udp {
+        EspLoss::UdpBlocked
+    } else {
+        EspLoss::EspBlocked
     };
     UnreachablePartner {
         hostname: member.hostname.clone(),
         cause,
-        inbound,
-        outbound,
+        inbound: obstacle.inbound,
+        outbound: obstacle.outbound,
     }
 }
 

@@ -56,7 +56,7 @@ pub(crate) struct Paths {
 #[derive(Debug, Default)]
 pub(crate) struct Tested {
     pub(crate) working: Vec<String>,
-    /// Those that could not be tested. Earlier releases do not answer.
+    /// Those that could not be tested.
     pub(crate) silent: Vec<String>,
     /// How many were left out.
     pub(crate) others: usize,

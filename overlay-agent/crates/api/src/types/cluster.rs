@@ -25,9 +25,7 @@ pub struct ClusterStatus {
     /// Whether Docker's commands change the nodes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_docker: bool,
-    /// `None` from older agents.
-    #[serde(default)]
-    pub summary: Option<ClusterSummary>,
+    pub summary: ClusterSummary,
 }
 
 /// Object counts, as far as this node knows them.

@@ -61,6 +61,4 @@ pub enum EspLoss {
     EspBlocked,
     /// Something drops ESP in UDP.
     UdpBlocked,
-    /// The peer's release does not know ESP in UDP.
-    OldRelease,
 }

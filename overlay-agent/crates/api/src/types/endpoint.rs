@@ -232,7 +232,7 @@ pub struct ListEndpoints {
 }
 
 impl ListEndpoints {
-    /// Asks only for those of one network namespace. An agent of 0.1.0 (5d0eb7a) answers with all.
+    /// Asks only for those of one network namespace.
     pub fn of(namespace: NamespaceId) -> Self {
         Self {
             device: Some(namespace.device),

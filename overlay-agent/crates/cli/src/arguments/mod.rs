@@ -207,7 +207,7 @@ pub(super) enum Verb {
         #[arg(long, value_name = "NETWORK")]
         network: Option<String>,
         /// Do not wait for task connections to drain
-        #[arg(short, long, alias = "now")]
+        #[arg(short, long)]
         force: bool,
     },
     /// Generate a shell completion script

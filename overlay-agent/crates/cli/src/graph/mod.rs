@@ -7,7 +7,7 @@ mod svg;
 mod tests;
 
 use overlay_api::{
-    Client, ClientError,
+    Client,
     types::{GetNetwork, GetStatus, GetTraffic, ListFlows},
 };
 use picture::Picture;
@@ -41,12 +41,7 @@ pub(super) async fn graph(
         })
         .await?;
     let status = client.send(GetStatus { verbose: false }).await?;
-    let talks = match client.send(GetTraffic {}).await {
-        Ok(traffic) => traffic.talks,
-        // Older agents do not report traffic.
-        Err(ClientError::Refused(_)) => Vec::new(),
-        Err(error) => return Err(error.into()),
-    };
+    let talks = client.send(GetTraffic {}).await?.talks;
     let log = client.send(ListFlows {}).await?;
     let mut picture = Picture::new(&network, &talks, &status.node);
     picture.add_connections(&network.name, &log.flows);

@@ -69,7 +69,7 @@ fn summary(status: &Status) -> String {
 
 fn swarm(cluster: &ClusterStatus, uptime_s: u64) -> String {
     let is_manager = cluster.role == Role::Manager;
-    let summary = cluster.summary.unwrap_or_default();
+    let summary = cluster.summary;
     let [nodes, networks, mut services] = numbers(summary);
     if !is_manager {
         services += " (as seen by this worker)";
@@ -86,13 +86,7 @@ fn swarm(cluster: &ClusterStatus, uptime_s: u64) -> String {
     let managers = with_down(count(total as u64, "manager"), away.len() as u64);
     if let Some(leader) = all.iter().find(|manager| manager.leader) {
         let led = format!("{managers}, leader {}", leader.hostname);
-        return match cluster.summary {
-            Some(_) => line(&[nodes, led, networks, services]),
-            None => line(&[led]),
-        };
-    }
-    if cluster.summary.is_none() {
-        return line(&[managers]);
+        return line(&[nodes, led, networks, services]);
     }
     let needed = total / 2 + 1;
     let silence = summary.silence_s.unwrap_or(uptime_s);
@@ -247,7 +241,7 @@ mod tests {
             index: 1,
             heard_unix_s: None,
             gossip: GossipStatus::default(),
-            summary: Some(summary),
+            summary,
         };
         swarm(&cluster, 600)
     }

@@ -97,10 +97,7 @@ impl Board {
     pub(super) fn new(history: &History) -> Self {
         let sample = &history.latest;
         let mut status = sample.status.clone();
-        let summary = status
-            .cluster
-            .as_mut()
-            .and_then(|cluster| cluster.summary.as_mut());
+        let summary = status.cluster.as_mut().map(|cluster| &mut cluster.summary);
         if let (Some(summary), Ok(services)) = (summary, &sample.lists.services) {
             let short = services
                 .iter()

@@ -169,14 +169,6 @@ impl ClientError {
         self.is_unanswered() || self.refusal().is_some_and(unsure)
     }
 
-    /// Whether no manager knows the call, because all run an older release.
-    pub fn is_unknown_call(&self) -> bool {
-        if let Self::All { failures } = self {
-            return failures.iter().all(Self::is_unknown_call);
-        }
-        self.refusal().is_some_and(ServerError::is_unknown_path)
-    }
-
     /// Whether the request was sent, or may have been.
     fn is_unanswered(&self) -> bool {
         matches!(self, Self::Unanswered { .. } | Self::Broken { .. })

@@ -119,8 +119,7 @@ impl Progress {
     fn fail(&mut self, manager: SocketAddr, error: ClientError) -> Result<(), ClientError> {
         self.pending.remove(&manager);
         let retry = error.retry();
-        // A refusal by an older release says nothing about the other managers.
-        if retry == Retry::Never && error.is_refusal() && !error.is_unknown_call() {
+        if retry == Retry::Never && error.is_refusal() {
             return Err(error);
         }
         self.may_pass |= retry != Retry::Never;

@@ -28,8 +28,8 @@ pub struct Join {
 pub struct NewNode {
     pub credentials: Credentials,
     pub managers: Vec<SocketAddr>,
-    /// The address at which the manager sees this host; `None`: an older manager, which does not tell.
-    pub seen: Option<IpAddr>,
+    /// The address at which the manager sees this host.
+    pub seen: IpAddr,
     /// For a manager, if autolock is on.
     pub autolock: Option<Autolock>,
 }

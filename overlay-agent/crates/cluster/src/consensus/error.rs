@@ -100,8 +100,8 @@ fn at(leader: Option<&(NodeId, SocketAddr)>) -> String {
     })
 }
 
-/// Appended for a write that was sent to other managers and may reach a majority later. Clients, including those of
-/// earlier releases, match this text: it must not change.
+/// Appended for a write that was sent to other managers and may reach a majority later. Clients of
+/// other releases match this text: it must not change.
 pub(crate) const MAYBE: &str = " The change may still be made when they are.";
 
 fn maybe(unknown: bool) -> &'static str {

@@ -6,16 +6,14 @@ use std::{
     net::SocketAddr,
     path::Path,
     sync::{Arc, atomic::AtomicBool},
-    time::Duration,
 };
 
-use overlay_model::{NodeId, chain};
+use overlay_model::NodeId;
 use tokio::{
     sync::{Mutex, watch},
     time::timeout,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tracing::debug;
 
 use super::{
     Leader, OpenError, Options, StateMachine, StoreError, Transport,
@@ -224,16 +222,6 @@ impl<S: StateMachine> Consensus<S> {
         self.inner.tasks.wait().await;
     }
 
-    /// Makes a snapshot soon, so that the entries before it are not applied again after a restart.
-    pub async fn compact(&self) {
-        let engine = self.inner.engine.borrow().clone();
-        if let Engine::Running(raft) = engine
-            && let Err(error) = raft.trigger().snapshot().await
-        {
-            debug!(error = chain(&error), "could not trigger a Raft snapshot");
-        }
-    }
-
     /// Encrypts or decrypts the store after autolock has changed. Writes wait meanwhile.
     pub async fn convert(&self) -> Result<(), StoreError> {
         Arc::clone(&self.inner.store)
@@ -295,12 +283,6 @@ impl<S: StateMachine> Consensus<S> {
     pub fn counts_vote(&self, id: NodeId) -> bool {
         let is_voter = self.voters().iter().any(|(voter, _)| *voter == id);
         is_voter || self.inner.machine.agreed_voters().contains(&id)
-    }
-
-    /// Time since another manager last answered this one. The leader hears from all live managers every one and a half
-    /// heartbeats; the others hear nothing while there is a leader.
-    pub fn last_contact(&self, id: NodeId) -> Option<Duration> {
-        self.inner.contacts.since(id.into())
     }
 
     /// The failure that currently prevents this manager from writing, if there is one.

@@ -34,13 +34,12 @@ pub(super) const SCHEDULE: Schedule = Schedule {
     reap: 3600,
 };
 
-/// Does the periodic work while this manager leads, and compacts its log when necessary. Ends when consensus does.
+/// Does the periodic work while this manager leads. Ends when consensus does.
 pub async fn run_leader_tasks(manager: Manager) {
     let mut applied = manager.consensus.applied();
     let mut leader = manager.consensus.leader();
     let mut interval = CHECK_INTERVAL;
     let mut waits = None;
-    let mut compacted = 0;
     let started = Instant::now();
     loop {
         tokio::select! {
@@ -49,12 +48,6 @@ pub async fn run_leader_tasks(manager: Manager) {
             changed = leader.changed() => if changed.is_err() { return },
         }
         interval = CHECK_INTERVAL;
-        // After a downgrade, an earlier release must not have to apply these commands.
-        let incompatible = manager.consensus.with_state(State::last_incompatible);
-        if incompatible > compacted {
-            compacted = incompatible;
-            manager.consensus.compact().await;
-        }
         let leads = |leader: &Leader| leader.id == manager.consensus.id();
         if leader.borrow_and_update().as_ref().is_some_and(leads) {
             match manager.converge_voters().await {

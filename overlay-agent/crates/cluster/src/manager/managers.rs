@@ -1,7 +1,6 @@
 //! Implements [`Managers`], through which the server calls a manager.
 
 use std::{
-    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     sync::Arc,
     time::Duration,
@@ -9,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use overlay_model::{NodeId, RequestId, Role, chain, policy};
+use overlay_model::{NodeId, RequestId, Role, chain};
 use tokio::time::timeout;
 
 use super::{
@@ -23,15 +22,12 @@ use crate::{
     consensus::{MembershipError, RaftCall},
     pki::{JoinTokens, identity_in_pem, requested_key},
     server::{
-        AUTOLOCK, BALANCE, Caller, Changes, DIRECT_ROUTING, DNSRR_PORTS, DuplicateNode, ErrorKind,
-        Health, Host, Indexed, Joined, Joining, KnownAgents, Managers, MemberStatus, POLICIES,
-        PORT_RANGES, Privilege, Released, Relocated, Renewed, ServerError, removed,
+        Caller, Changes, DuplicateNode, ErrorKind, Health, Host, Indexed, Joined, Joining,
+        KnownAgents, Managers, MemberStatus, OLDEST_COMMANDS, Privilege, Released, Relocated,
+        Renewed, ServerError, refuse_outdated, removed,
     },
     state::{Autolock, Change, Command, CreateNetwork, Reply, State, Times, Trust, ViewUpdate},
 };
-
-/// The leader hears from every manager several times within this time.
-const RECENT: Duration = Duration::from_secs(2);
 
 /// How long a watcher waits for a manager that is behind the watcher's index.
 const CATCH_UP: Duration = Duration::from_secs(5);
@@ -53,22 +49,15 @@ impl Manager {
         change: Change,
         now: u64,
     ) -> Result<(u64, Reply), ServerError> {
-        if change.changes_direct_routing() {
-            self.check_all_know(DIRECT_ROUTING)?;
-        } else if change.needs_new_rules() {
-            self.check_all_know(BALANCE)?;
-        }
         let vips = self
             .consensus
             .with_state(|state| state.preferred_vips(&change, now));
-        let vips = if self.all_know_vips() {
-            vips
-        } else {
-            BTreeMap::new()
-        };
-        let has_dnsrr_ports = (self.consensus)
-            .with_state(|state| state.may_have_dnsrr_ports(&change))
-            && self.check_all_know(DNSRR_PORTS).is_ok();
+        let has_dnsrr_ports =
+            (self.consensus).with_state(|state| state.may_have_dnsrr_ports(&change));
+        // An outdated manager gets the log until it is upgraded or removed, and would apply these differently.
+        if has_dnsrr_ports || change.needs_new_rules() || !vips.is_empty() {
+            self.check_all_know(OLDEST_COMMANDS)?;
+        }
         let command = Command::with_vips(id, now, change, vips).with_dnsrr_ports(has_dnsrr_ports);
         let (index, reply) = self
             .consensus
@@ -133,18 +122,6 @@ impl Manager {
         let identity = identity_in_pem(certificate).ok()?;
         let autolock = self.consensus.with_state(State::autolock);
         (identity.role == Role::Manager && autolock.key.is_some()).then_some(autolock)
-    }
-
-    /// Whether every manager answers and knows commands with preferred virtual addresses.
-    fn all_know_vips(&self) -> bool {
-        let own = self.consensus.id();
-        let managers = self.consensus.with_state(leader::managers);
-        managers.into_keys().filter(|id| *id != own).all(|id| {
-            let client = self.peers.as_ref();
-            let contact = self.consensus.last_contact(id);
-            client.is_some_and(|client| client.commands_of(id) >= Some(PORT_RANGES))
-                && contact.is_some_and(|since| since < RECENT)
-        })
     }
 
     /// Fails if a manager, when it answered last, had an earlier generation of commands: its state would then differ from
@@ -336,17 +313,8 @@ impl Managers for Manager {
             commands,
         } = host;
         refuse_untranslated(&host, from.ip())?;
-        let is_locked = self.consensus.with_state(State::autolock).key.is_some();
-        if is_locked && role == Role::Manager && commands < AUTOLOCK {
-            let error = "autolock is enabled in this cluster, but this host's version of overlay does not support it";
-            return Err(ServerError::new(ErrorKind::Conflict, error)
-                .with_help("upgrade overlay on this host first"));
-        }
-        if commands < POLICIES && self.consensus.with_state(has_policies) {
-            let error =
-                "this cluster has policies, but this host's version of overlay cannot enforce them";
-            return Err(ServerError::new(ErrorKind::Conflict, error)
-                .with_help("upgrade overlay on this host first"));
+        if commands < OLDEST_COMMANDS {
+            return Err(refuse_outdated());
         }
         let key = requested_key(&csr).map_err(|error| unusable(&error.into()))?;
         let node = identifiers::of_node(id, &key, role);
@@ -366,7 +334,7 @@ impl Managers for Manager {
             certificate,
             bundle,
             managers: self.consensus.with_state(Self::addresses),
-            seen: Some(from.ip()),
+            seen: from.ip(),
         })
     }
 
@@ -523,13 +491,6 @@ impl Manager {
         self.propose(super::random_bits(), change).await?;
         Ok(())
     }
-}
-
-fn has_policies(state: &State) -> bool {
-    state
-        .networks()
-        .any(|it| policy::is_in_options(&it.options))
-        || state.services().any(|it| policy::is_in_labels(&it.labels))
 }
 
 fn denied(denial: &Denial) -> ServerError {

@@ -254,10 +254,6 @@ impl Disk {
         Ok(text.len())
     }
 
-    pub(super) fn has_view_changes(&self) -> bool {
-        self.directory.join(VIEW_CHANGES).exists()
-    }
-
     /// Whether this host is a node of a swarm, or is becoming one. A lost `node.json` can be rebuilt from the
     /// certificate and the view.
     pub fn has_node(&self) -> bool {

@@ -56,8 +56,6 @@ pub enum NodeError {
     Timeout,
     #[error("could not ask the managers whether they still need this node's Raft log")]
     Release(#[source] Box<ClientError>),
-    #[error("the other managers still need this node's vote")]
-    StillVotes,
     #[error("this node does not have a manager certificate yet")]
     Uncertified,
 }

@@ -454,23 +454,10 @@ impl Shared {
         view.members.get(&self.id).map(|member| member.role)
     }
 
-    /// Asks whether this node's log can be deleted. Managers of 0.1.0 (5d0eb7a) do not know this call; for them the
-    /// log can go when this node no longer votes.
+    /// Asks whether this node's log can be deleted.
     async fn release(&self, holds_log: bool) -> Result<Released, NodeError> {
-        match self.client.release(holds_log).await {
-            Ok(released) => Ok(released),
-            Err(error) if error.is_unknown_call() => {
-                let managing = self.managing.borrow().clone();
-                let voters = managing.map(|managing| managing.manager.consensus().voters());
-                let mut voters = voters.unwrap_or_default().into_iter();
-                if voters.any(|(id, _)| id == self.id) {
-                    Err(NodeError::StillVotes)
-                } else {
-                    Ok(Released::Free)
-                }
-            }
-            Err(error) => Err(NodeError::Release(error.into())),
-        }
+        let released = self.client.release(holds_log).await;
+        released.map_err(|error| NodeError::Release(error.into()))
     }
 }
 

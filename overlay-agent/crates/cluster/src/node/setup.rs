@@ -224,7 +224,7 @@ impl Setup {
         Ok(Prepared {
             local,
             credentials: new.credentials.clone(),
-            seen: new.seen,
+            seen: Some(new.seen),
         })
     }
 

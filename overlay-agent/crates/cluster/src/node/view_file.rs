@@ -49,14 +49,11 @@ struct Written {
     view: Arc<ClusterView>,
     /// `None` unless its end is known to be intact.
     journal: Option<Journal>,
-    /// Whether `view.json` alone is known to have the view.
-    is_whole: bool,
 }
 
 impl Written {
     fn update(&mut self, disk: &Disk, newest: Arc<ClusterView>) -> Result<(), DiskError> {
         let (journal, before) = (self.journal.take(), &self.view);
-        self.is_whole = false;
         let delta = ViewDelta::between(before, &newest).map(|delta| {
             let is_durable = !delta.changes.iter().all(|it| it.is_about_tasks(before));
             (delta, is_durable)
@@ -68,7 +65,7 @@ impl Written {
             }
             Some(_) | None => {
                 let limit = disk.save_view(&newest)?.max(MIN_JOURNAL);
-                (self.journal, self.is_whole) = (Some(Journal { size: 0, limit }), true);
+                self.journal = Some(Journal { size: 0, limit });
             }
         }
         self.view = newest;
@@ -122,11 +119,7 @@ impl ViewFile {
             }
         };
         cancel.run_until_cancelled(saving).await;
-        // Releases before 0.6.0 do not read the journal.
-        self.save_if(|written, newest| {
-            written.journal = None;
-            newest.index > 0 && (!written.is_whole || *written.view != *newest)
-        });
+        self.save_if(|written, newest| newest.index > 0 && *written.view != *newest);
         *self.written() = None;
     }
 
@@ -135,7 +128,6 @@ impl ViewFile {
         *self.written() = Some(Written {
             view: Arc::clone(&self.view.borrow()),
             journal: None,
-            is_whole: !self.disk.has_view_changes(),
         });
     }
 
@@ -160,7 +152,7 @@ impl ViewFile {
     }
 
     /// Saves the view if `is_needed(written, newest)`.
-    fn save_if(&self, is_needed: impl FnOnce(&mut Written, &ClusterView) -> bool) -> bool {
+    fn save_if(&self, is_needed: impl FnOnce(&Written, &ClusterView) -> bool) -> bool {
         let mut written = self.written();
         let newest = Arc::clone(&self.view.borrow());
         if let Some(written) = written.as_mut()
@@ -223,8 +215,7 @@ mod tests {
         for index in 1..=300 {
             written.update(&disk, view(index)).unwrap();
 
-            whole += usize::from(written.is_whole);
-            assert_eq!(disk.has_view_changes(), !written.is_whole);
+            whole += usize::from(!disk.directory().join("view-changes.log").exists());
             assert_eq!(disk.view().unwrap(), *view(index));
         }
 

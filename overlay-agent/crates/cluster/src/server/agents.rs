@@ -13,7 +13,7 @@ use overlay_model::NodeId;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::{AgentInfo, ErrorKind, Managers, ServerError};
+use super::{AgentInfo, ErrorKind, Managers, OLDEST_RELEASE, ServerError};
 
 /// Maximum number of remembered runs per node.
 const MAX_RUNS: usize = 4;
@@ -27,10 +27,8 @@ const MIN_OVERLAP: Duration = Duration::from_mins(2);
 pub struct KnownAgent {
     /// Its source address.
     pub from: IpAddr,
-    /// Its version; `None`: an older agent, which does not send it.
+    /// Its version, if it has sent one.
     pub version: Option<String>,
-    /// As [`AgentInfo::commands`].
-    pub commands: Option<u32>,
     /// Seconds by which its clock was ahead of this manager's; negative: behind.
     pub ahead: Option<i64>,
     /// Time since its last request.
@@ -60,7 +58,6 @@ struct AgentRun {
     run: Option<u64>,
     from: IpAddr,
     version: Option<String>,
-    commands: Option<u32>,
     ahead: Option<i64>,
     began: Instant,
     last_request: Instant,
@@ -118,6 +115,12 @@ pub(super) fn refuse_copy(original: IpAddr) -> ServerError {
         .with_help("run `overlay swarm leave --force` on this machine, then join again")
 }
 
+/// The refusal for a node that precedes [`OLDEST_RELEASE`].
+pub(crate) fn refuse_outdated() -> ServerError {
+    let error = format!("this cluster needs overlay {OLDEST_RELEASE} or later on all nodes");
+    ServerError::new(ErrorKind::Conflict, error).with_help("upgrade overlay on this host")
+}
+
 impl Drop for AgentConnection {
     fn drop(&mut self) {
         let Some(run) = self.run.get() else { return };
@@ -141,7 +144,6 @@ impl KnownAgents {
             let known = KnownAgent {
                 from: agent.from,
                 version: agent.version.clone(),
-                commands: agent.commands,
                 ahead: agent.ahead,
                 last_request: agent.last_request.elapsed(),
                 seen: if is_here {
@@ -206,7 +208,6 @@ impl KnownAgents {
             run,
             from: connection.from,
             version: greeting.version.clone(),
-            commands: greeting.commands,
             ahead: greeting.ahead(now),
             began,
             last_request: moment,
@@ -287,7 +288,6 @@ mod tests {
         AgentInfo {
             version: Some("1.2.3".to_owned()),
             clock: Some(NOW + 7),
-            commands: None,
             run: Some(Run {
                 number: run,
                 lasted: Duration::from_secs(lasted),

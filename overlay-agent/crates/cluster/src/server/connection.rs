@@ -34,9 +34,9 @@ use tracing::debug;
 use super::{
     Counter, Managers, Peer, Server,
     admission::Slot,
-    agents::{AgentConnection, refuse_copy},
+    agents::{AgentConnection, refuse_copy, refuse_outdated},
     deadline::{self, LastEvent},
-    headers::{add_agent, add_original},
+    headers::{add_agent, add_original, is_outdated},
     limits::HEAD,
 };
 use crate::{
@@ -94,12 +94,16 @@ pub(super) async fn serve<M: Managers>(
         let (managers, clock) = (&*server.managers, &server.clock);
         let agent = agent.as_ref();
         let original = agent.and_then(|agent| agent.ask(managers, request.headers(), clock.now()));
-        let refused = original.filter(|_| request.method() != Method::GET);
+        let outdated = agent.filter(|_| is_outdated(request.headers()));
+        // Both still get the cluster's state, so that their containers stay connected.
+        let refusal = (original.map(refuse_copy))
+            .or_else(|| outdated.map(|_| refuse_outdated()))
+            .filter(|_| request.method() != Method::GET);
         let deadline = last_event.deadline(request.headers());
         let answering = deadline::until(deadline, router.call(request));
         async move {
-            let mut response = match refused {
-                Some(original) => refuse_copy(original).into_response(),
+            let mut response = match refusal {
+                Some(refusal) => refusal.into_response(),
                 None => answering
                     .await
                     .unwrap_or_else(|expired| Ok(expired.into_response()))?,

@@ -30,7 +30,7 @@ impl LastEvent {
         *self.0.lock() = Instant::now();
     }
 
-    /// `None` for consensus messages, and for clients of 0.1.0.
+    /// `None` for consensus messages.
     pub(super) fn deadline(&self, headers: &HeaderMap) -> Option<Instant> {
         let last = self.0.lock();
         last.checked_add(headers::timeout(headers)?)

@@ -57,10 +57,6 @@ impl ErrorKind {
     }
 }
 
-/// The start of the error for an unknown path. Clients, including those of earlier releases, match this text: it must
-/// not change.
-pub(super) const UNKNOWN_PATH: &str = "this manager has no /";
-
 /// An error response: what is wrong, and how to solve it.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{error}")]
@@ -89,11 +85,6 @@ impl ServerError {
             leader,
             ..Self::new(ErrorKind::NotLeader, "this manager is not the leader")
         }
-    }
-
-    /// Whether the manager does not know the call. Managers of 0.1.0 (5d0eb7a) refuse with the same text.
-    pub fn is_unknown_path(&self) -> bool {
-        self.kind == ErrorKind::NotFound && self.error.starts_with(UNKNOWN_PATH)
     }
 
     /// No manager can decide now.

@@ -174,7 +174,7 @@ impl Managers for FakeManager {
                 .map_err(|error| ServerError::new(ErrorKind::Malformed, chain(&error)))?,
             bundle: state.world.bundle.clone(),
             managers: state.managers.clone(),
-            seen: None,
+            seen: [192, 0, 2, 1].into(),
         };
         state.roles.insert(node, host.role);
         state.joined.insert(host.id, joined.clone());

@@ -9,7 +9,7 @@
 //! | `overlay-timeout-ms` (requests) | the request's [deadline](super::deadline) |
 //! | `overlay-original` (responses) | the address of the original machine, if the client is a copy of it |
 //!
-//! Nodes send them with each request, managers with each response to a node; older agents do not. They are only
+//! Nodes send them with each request, managers with each response to a node. They are only
 //! informative: a client with a node's key can send anything, but only about that node.
 
 use std::{
@@ -31,39 +31,16 @@ const TIMEOUT: &str = "overlay-timeout-ms";
 
 /// The generation of commands in the managers' log. A manager that does not understand a command stops, so one of a newer
 /// generation may only be proposed when all managers know it.
-///
-/// | generation | since then |
-/// |---|---|
-/// | 1 | 0.1.0 (5d0eb7a) |
-/// | 2 | published ranges of ports, clients that may use a port, removal of a port at one address, and preferred virtual addresses |
-/// | 3 | autolock, and the limit for networks of workers |
-/// | 4 | the options `vip` and `balance` of services |
-/// | 5 | policies, and changes of networks |
-/// | 6 | invitations without a token, and a sealed record in Docker's store |
-/// | 7 | changes of the option `direct-routing` |
-/// | 8 | ports in the routing mesh for services with `dnsrr` |
-pub const COMMANDS: u32 = DNSRR_PORTS;
+pub const COMMANDS: u32 = 8;
 
-/// Generation 2 of [`COMMANDS`].
-pub const PORT_RANGES: u32 = 2;
+/// The oldest release whose nodes work with those of this one, and from which a running node can be upgraded.
+pub const OLDEST_RELEASE: &str = "0.7.0";
 
-/// Generation 3 of [`COMMANDS`].
-pub const AUTOLOCK: u32 = 3;
-
-/// Generation 4 of [`COMMANDS`].
-pub const BALANCE: u32 = 4;
-
-/// Generation 5 of [`COMMANDS`].
-pub const POLICIES: u32 = 5;
+/// The [`COMMANDS`] of that release.
+pub(crate) const OLDEST_COMMANDS: u32 = 8;
 
 /// Generation 6 of [`COMMANDS`].
 pub const SEALING: u32 = 6;
-
-/// Generation 7 of [`COMMANDS`].
-pub const DIRECT_ROUTING: u32 = 7;
-
-/// Generation 8 of [`COMMANDS`].
-pub const DNSRR_PORTS: u32 = 8;
 
 /// The longest version that is accepted.
 const MAX_VERSION: usize = 64;
@@ -71,12 +48,10 @@ const MAX_VERSION: usize = 64;
 /// What an agent reports about itself.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct AgentInfo {
-    /// Its version; `None`: an older agent, which does not send it.
+    /// Its version.
     pub version: Option<String>,
     /// Its clock, seconds since 1970.
     pub clock: Option<u64>,
-    /// The newest [`COMMANDS`] that it understands; `None`: those of 0.1.0 (5d0eb7a).
-    pub commands: Option<u32>,
     pub(super) run: Option<Run>,
 }
 
@@ -98,7 +73,6 @@ impl AgentInfo {
         Self {
             version: version.map(str::to_owned),
             clock: read(headers, CLOCK),
-            commands: read(headers, KNOWN),
             run: read(headers, RUN).map(|number| Run {
                 number,
                 lasted: Duration::from_secs(lasted),
@@ -139,6 +113,11 @@ pub(crate) fn commands(headers: &HeaderMap) -> u32 {
     read(headers, KNOWN).unwrap_or(1)
 }
 
+/// Whether the sender reports a generation before [`OLDEST_COMMANDS`].
+pub(super) fn is_outdated(headers: &HeaderMap) -> bool {
+    read(headers, KNOWN).is_some_and(|commands: u32| commands < OLDEST_COMMANDS)
+}
+
 /// The address of the original, if the manager reports that this client is a copy.
 pub(crate) fn original(headers: &HeaderMap) -> Option<IpAddr> {
     read(headers, ORIGINAL)
@@ -170,7 +149,6 @@ mod tests {
 
         assert_eq!(received.version.as_deref(), Some(env!("CARGO_PKG_VERSION")));
         assert_eq!(received.ahead(NOW + 5), Some(-5));
-        assert_eq!(received.commands, Some(COMMANDS));
         assert!(received.run.is_some());
         assert_eq!([&headers, &HeaderMap::new()].map(commands), [COMMANDS, 1]);
         assert_eq!(AgentInfo::read(&HeaderMap::new()), AgentInfo::default());

@@ -41,6 +41,7 @@ pub(crate) mod wire;
 
 use std::{net::SocketAddr, sync::Arc};
 
+pub(crate) use agents::refuse_outdated;
 pub use agents::{DuplicateNode, KnownAgent, KnownAgents};
 pub(crate) use authorisation::removed;
 pub use authorisation::{Route, authorise, effective_role};
@@ -48,10 +49,8 @@ pub(crate) use backup::BackupRequest;
 pub use counters::{Counter, Counters};
 pub(crate) use error::ErrorBody;
 pub use error::{ErrorKind, ServerError};
-pub use headers::{
-    AUTOLOCK, AgentInfo, BALANCE, COMMANDS, DIRECT_ROUTING, DNSRR_PORTS, POLICIES, PORT_RANGES,
-    SEALING,
-};
+pub(crate) use headers::OLDEST_COMMANDS;
+pub use headers::{AgentInfo, COMMANDS, OLDEST_RELEASE, SEALING};
 pub use limits::Limits;
 pub use managers::{Caller, Changes, Joining, Managers, MemberStatus, Privilege};
 pub use path::Path;

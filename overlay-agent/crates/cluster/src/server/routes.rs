@@ -23,7 +23,6 @@ use super::{
     Renewed, Route, Server, ServerError, TypedToken,
     authorisation::status_for,
     authorise, backup, effective_role,
-    error::UNKNOWN_PATH,
     limits::longest_body,
     watch::{self, NDJSON},
 };
@@ -189,7 +188,7 @@ async fn raft<M: Managers>(
 async fn no_such_path(uri: Uri) -> ServerError {
     ServerError::new(
         ErrorKind::NotFound,
-        format!("{UNKNOWN_PATH}{}", uri.path().trim_start_matches('/')),
+        format!("this manager has no {}", uri.path()),
     )
     .with_help("use the same version of overlay on all nodes")
 }

@@ -23,7 +23,7 @@ pub struct JoinRequest {
     /// The certificate request, PKCS #10 in PEM.
     pub csr: String,
     pub host: Host,
-    /// The newest [`COMMANDS`](super::COMMANDS) that it understands. Hosts of 0.1.0 do not say.
+    /// The newest [`COMMANDS`](super::COMMANDS) that it understands. Without it, the host is refused as outdated.
     #[serde(default)]
     pub commands: u32,
 }
@@ -41,7 +41,7 @@ pub struct Host {
     #[serde(default)]
     pub availability: Availability,
     /// Whether the host does not have `data_path` itself, but expects address translation to put it in the place of its
-    /// own address. Older hosts always have it.
+    /// own address.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_translated: bool,
 }
@@ -55,9 +55,8 @@ pub struct Joined {
     /// The roots to trust.
     pub bundle: TrustBundle,
     pub managers: Vec<SocketAddr>,
-    /// The address from which the host has asked, as the manager sees it. Older managers do not tell.
-    #[serde(default)]
-    pub seen: Option<IpAddr>,
+    /// The address from which the host has asked, as the manager sees it.
+    pub seen: IpAddr,
     /// For a manager, if autolock is on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub autolock: Option<Autolock>,
@@ -116,8 +115,7 @@ pub struct Health {
     pub log_fault: Option<String>,
     /// Why its disk is not writable.
     pub disk_fault: Option<String>,
-    /// The versions of the agents that are connected to it; `None`: an older agent, which does not send it.
-    #[serde(default)]
+    /// The versions of the agents that are connected to it.
     pub versions: BTreeMap<NodeId, Option<String>>,
 }
 

@@ -29,8 +29,7 @@ pub struct Request {
     pub at: u64,
     pub change: Change,
     /// Free addresses that the leader prefers for new virtual addresses, by network: the ones that would be next were in
-    /// use until recently. Managers of releases without this field ignore it, so the leader leaves it empty while there
-    /// are any.
+    /// use until recently.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub vips: BTreeMap<Vni, Vec<IpAddr>>,
     /// Whether the change needs newer rules than those of the first release that knew it (`needs_new_rules`), and the leader knew them. What earlier
@@ -72,19 +71,14 @@ impl Command {
 }
 
 impl Change {
-    /// Whether it is a change that managers before 0.6.0 would refuse.
-    pub(crate) fn changes_direct_routing(&self) -> bool {
-        matches!(self, Self::UpdateNetwork { options, .. } if options.contains_key(ClusterNetwork::DIRECT_ROUTING))
-    }
-
-    /// Whether it is that, or a change of a service that managers before 0.2.0 would refuse or make differently.
+    /// Whether old logs may have it with another result: a change of `direct-routing` before 0.6.0, or of a service before 0.2.0.
     pub(crate) fn needs_new_rules(&self) -> bool {
         let (options, ports, labels) = if let Self::CreateService(spec) = self {
             (&spec.options, &spec.ports, &spec.labels)
         } else if let Self::UpdateService { edit, .. } = self {
             (&edit.options, &edit.add_ports, &edit.add_labels)
         } else {
-            return self.changes_direct_routing();
+            return matches!(self, Self::UpdateNetwork { options, .. } if options.contains_key(ClusterNetwork::DIRECT_ROUTING));
         };
         ClusterService::has_vip_or_balance(options)
             || ports.iter().any(|port| high_port(port).is_some())

@@ -80,17 +80,8 @@ pub struct State {
     cluster: Option<Cluster>,
     answers: Answers,
     history: History,
-    /// Position in the log of the last command that an earlier release would apply differently, or not at all; 0: there
-    /// was none.
-    #[serde(rename = "preferring", default, skip_serializing_if = "is_zero")]
-    last_incompatible: u64,
     #[serde(skip)]
     of_tasks: OfTasks,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde wants a reference")]
-fn is_zero(number: &u64) -> bool {
-    *number == 0
 }
 
 /// The state from `swarm init` on.
@@ -140,15 +131,6 @@ impl State {
             has_dnsrr_ports: request.has_dnsrr_ports,
             ..Entry::new(index, request.at)
         };
-        let is_new = matches!(
-            request.change,
-            Change::SetWorkerNetworks { .. }
-                | Change::SetAutolock { .. }
-                | Change::UpdateNetwork { .. }
-        );
-        if is_new || request.has_new_rules || request.has_dnsrr_ports || !entry.vips.is_empty() {
-            self.last_incompatible = index;
-        }
         let answer = self.change(&mut entry, request.change);
         if answer.is_ok() {
             if entry.breaks_history {
@@ -164,11 +146,6 @@ impl State {
     /// Position in the log of the last command.
     pub fn applied(&self) -> u64 {
         self.applied
-    }
-
-    /// Position in the log of the last command that an earlier release must not apply; 0: there was none.
-    pub fn last_incompatible(&self) -> u64 {
-        self.last_incompatible
     }
 
     /// The cluster's identifier; `None` before `swarm init`.

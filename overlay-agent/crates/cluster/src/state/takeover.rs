@@ -39,7 +39,6 @@ impl State {
             cluster: self.cluster.clone(),
             answers: super::Answers::default(),
             history,
-            last_incompatible: self.last_incompatible,
             of_tasks: self.of_tasks,
         }
     }

@@ -30,7 +30,7 @@ impl fmt::Debug for Cache {
 }
 
 impl Cache {
-    /// `published`: the ports that the tables have. An earlier release has set no bits for them.
+    /// `published`: the ports that the tables have.
     pub(super) fn open(pins: &Pins, published: Vec<RangeInclusive<u16>>) -> Result<Self, Error> {
         let mut cache = Self {
             epochs: open(pins, map::CACHE_EPOCH)?,

@@ -169,17 +169,11 @@ fn open(
         map::RELAY,
         processors::lru_capacity(1024, processors::present()),
     );
-    let earlier = [
-        (map::EARLIER_FLOW, map::FLOW),
-        (map::EARLIER_NEW, map::FLOW_NEW),
-    ];
-    for (name, former) in earlier {
-        if let Some(path) = earlier_flows
-            .map(|pins| pins.map(former))
-            .filter(|path| path.exists())
-        {
-            loader.map_pin_path(name, path);
-        }
+    if let Some(path) = earlier_flows
+        .map(|pins| pins.map(map::FLOW))
+        .filter(|path| path.exists())
+    {
+        loader.map_pin_path(map::EARLIER_FLOW, path);
     }
     let mut ebpf = loader
         .load(&object::read()?)

@@ -58,7 +58,7 @@ pub use overlay_common::{
     policy::Judgement,
     reason::Reason,
 };
-pub use pins::{Pins, is_mounted};
+pub use pins::{Pins, is_mounted, is_outdated};
 pub use sockets::{RedirectedSocket, RedirectedSockets};
 pub use traffic::{
     Metered, Meters, Readings, ServiceConnections, TalkEstimate, busiest_talks, connections,

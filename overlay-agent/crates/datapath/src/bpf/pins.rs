@@ -29,7 +29,7 @@ use nix::{
     mount::{MntFlags, MsFlags, mount, umount2},
     sys::statfs::{BPF_FS_MAGIC, statfs},
 };
-use overlay_common::abi;
+use overlay_common::abi::{self, map};
 use overlay_files::{FileError, if_exists};
 use overlay_model::{Limits, chain};
 use tracing::{info, warn};
@@ -240,6 +240,18 @@ impl Pins {
 /// Whether the run directory has a bpffs of an agent.
 pub fn is_mounted(run_dir: &Path) -> bool {
     is_bpffs(&run_dir.join(MOUNT))
+}
+
+/// Whether only a release before 0.7.0 has programs there. All releases have one [`abi::VERSION`], so the maps that 0.7.0 has added
+/// tell them apart. An upgrade that has not ended may have left an older generation beside a later one.
+pub fn is_outdated(run_dir: &Path) -> Result<bool, Error> {
+    if !is_mounted(run_dir) {
+        return Ok(false);
+    }
+    let mut finished = generations(&run_dir.join(MOUNT))?;
+    finished.retain(|pins| pins.fingerprint().is_some());
+    let has = |name| finished.iter().any(|pins| pins.map(name).exists());
+    Ok(has(map::ENDPOINT) && !has(map::REPLY_PATH) && !has(map::DIRECT_STALL))
 }
 
 /// Removes every pin of an agent, which detaches its programs where links hold them, and unmounts

@@ -43,7 +43,7 @@ pub(super) struct MapSpec {
     pub(super) name: &'static str,
     /// Whether programs write entries; otherwise only the agent does.
     pub(super) has_own_entries: bool,
-    /// All changes of the values since 0.1.0 (5d0eb7a), the oldest first.
+    /// All changes of the values, the oldest first.
     pub(super) conversions: &'static [Conversion],
     kind: MapType,
     key_size: usize,

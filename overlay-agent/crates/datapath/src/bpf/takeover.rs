@@ -43,7 +43,7 @@ pub(super) fn earlier_flows(pins: &Pins) -> Result<Option<Pins>, Error> {
             .map(|info| info.id())
     };
     let mut earlier = pins.earlier()?.into_iter();
-    Ok(earlier.find(|earlier| id(earlier) != id(pins) || earlier.map(map::FLOW_NEW).exists()))
+    Ok(earlier.find(|earlier| id(earlier) != id(pins)))
 }
 
 /// Copies all entries of the earlier generations, but no flows: the programs find them there. Fails if a map has no space
@@ -61,15 +61,16 @@ pub(super) fn fill(pins: &Pins, limits: &Limits) -> Result<(), Error> {
             report(&spec, copied);
         }
     }
-    pins.earlier()?
-        .iter()
-        .try_for_each(|from| earlier::copy_sessions(from, pins))
+    Ok(())
 }
 
 /// Copies the entries that the programs of earlier generations have written since [`fill`], and removes these
 /// generations. None of their programs may be attached any more.
 pub(super) fn complete(pins: &Pins, limits: &Limits) -> Result<(), Error> {
     for from in pins.earlier()? {
+        if !from.map(map::FLOW).exists() {
+            continue;
+        }
         let left_out = earlier::copy_flows(&from, pins, limits.flows)?;
         if left_out > 0 {
             warn!(
@@ -77,7 +78,6 @@ pub(super) fn complete(pins: &Pins, limits: &Limits) -> Result<(), Error> {
                 "the flow table is too small for all connections; consider increasing datapath.limits.flows"
             );
         }
-        earlier::copy_sessions(&from, pins)?;
     }
     for spec in spec::maps(limits)
         .iter()

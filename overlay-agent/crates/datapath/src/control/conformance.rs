@@ -84,7 +84,6 @@ pub(super) fn rows() -> Vec<Row> {
         may_redirect: true,
         gateway_far: 12,
         gateway_near: 11,
-        has_bans: [true, false],
         direct: [
             overlay_model::DirectPath::None,
             overlay_model::DirectPath::Open,

@@ -349,7 +349,7 @@ pub struct Gateway {
     pub mac: MacAddress,
     /// Index of the device that leads to the DNS server's namespace; `None` if the server listens on the host only.
     pub dns: Option<u32>,
-    /// [`NodeEntry::has_bans`](overlay_model::NodeEntry::has_bans).
+    /// For IPv4 and IPv6: whether the host has rules that ban clients.
     pub has_bans: [bool; 2],
 }
 

@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClaimError, wire};
 
-/// Begins an alias that stands for the [`Origin`]. Earlier releases read no further field, and relay it as a name that
-/// nobody asks for.
+/// Begins an alias that stands for the [`Origin`]. A [`Value`] with a further field would not be read by nodes that lack it.
 const ORIGIN: char = ' ';
 
 fn origin_alias(origin: &Origin) -> Option<String> {
@@ -19,7 +18,6 @@ fn origin_alias(origin: &Origin) -> Option<String> {
         Origin::Plain => None,
         Origin::Pending => Some(ORIGIN.to_string()),
         Origin::Compose { project, service } => Some(format!("{ORIGIN}{project} {service}")),
-        // Releases before 0.6.0 read a project without a name, which no rule can mean.
         Origin::BesideDocker => Some(format!("{ORIGIN} ")),
     }
 }

@@ -33,7 +33,6 @@ const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_REPLY: u16 = 2;
 const CTA_STATUS: u16 = 3;
 const CTA_PROTOINFO: u16 = 4;
-const CTA_NAT_SRC: u16 = 6;
 const CTA_NAT_DST: u16 = 13;
 /// Without a second address or port, a range of NAT has only this one.
 const CTA_NAT_V4_MINIP: u16 = 1;
@@ -77,13 +76,6 @@ pub struct Connection {
     pub protocol: u8,
     pub client: SocketAddr,
     pub server: SocketAddr,
-}
-
-/// What NAT makes of the first packet.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Translation {
-    Source(SocketAddr),
-    Destination(SocketAddr),
 }
 
 /// The entries that the kernel lists.
@@ -144,11 +136,11 @@ impl Conntrack {
     }
 
     /// Makes a connection established, whatever its sequence numbers, until the next packet sets its timeout anew. One
-    /// that is not tracked gets an entry with this translation, unless that clashes with another.
+    /// that is not tracked gets an entry that translates its server to `destination`, unless that clashes with another.
     pub fn establish(
         &mut self,
         connection: &Connection,
-        translation: Translation,
+        destination: SocketAddr,
         timeout: Duration,
     ) -> Result<(), Error> {
         let seconds = u32::try_from(timeout.as_secs()).unwrap_or(u32::MAX);
@@ -162,7 +154,7 @@ impl Conntrack {
             changed => return changed,
         }
         state.extend(connection.tuple(CTA_TUPLE_REPLY, connection.server, connection.client));
-        state.extend(translation.attribute());
+        state.extend(destination_nat(destination));
         match self.change(connection, &state, NLM_F_CREATE | NLM_F_EXCL) {
             Err(error) if error.is_exists() => Ok(()),
             created => created,
@@ -262,16 +254,10 @@ fn address(kinds: [u16; 2], of: SocketAddr) -> Vec<u8> {
     }
 }
 
-impl Translation {
-    fn attribute(self) -> Vec<u8> {
-        let (kind, new) = match self {
-            Self::Source(new) => (CTA_NAT_SRC, new),
-            Self::Destination(new) => (CTA_NAT_DST, new),
-        };
-        let port = attribute(CTA_PROTONAT_PORT_MIN, &new.port().to_be_bytes());
-        let address = address([CTA_NAT_V4_MINIP, CTA_NAT_V6_MINIP], new);
-        nested(kind, &[address, nested(CTA_NAT_PROTO, &[port])])
-    }
+fn destination_nat(new: SocketAddr) -> Vec<u8> {
+    let port = attribute(CTA_PROTONAT_PORT_MIN, &new.port().to_be_bytes());
+    let address = address([CTA_NAT_V4_MINIP, CTA_NAT_V6_MINIP], new);
+    nested(CTA_NAT_DST, &[address, nested(CTA_NAT_PROTO, &[port])])
 }
 
 fn required(message: &[u8], header: usize, kind: u16) -> Result<&[u8], DecodeError> {

@@ -43,7 +43,7 @@ mod watch;
 
 pub use self::{
     address::InterfaceAddress,
-    conntrack::{Connection, Conntrack, Selection, Translation},
+    conntrack::{Connection, Conntrack, Selection},
     error::Error,
     features::{Feature, disable_feature, feature, takes_xdp_frames},
     firewall::{FirewallWatcher, ruleset_generation, table_names},

@@ -19,7 +19,7 @@ const KIND: u8 = 19;
 /// ESP counts as blocked if the probes of this long have not arrived. Shorter than the time between two key messages.
 const BLOCKED_AFTER: Duration = Duration::from_secs(8);
 
-/// Older releases neither send nor understand it.
+/// Precedes each key message, and tells how ESP travels between the two nodes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct TransportMessage {
     /// That of the key message which follows.
@@ -125,11 +125,6 @@ impl Transport {
 
     pub(super) fn is_in_udp(&self, needs_udp: bool) -> bool {
         needs_udp || self.saved.needs_udp
-    }
-
-    /// Whether the other node knows probes and ESP in UDP.
-    pub(super) fn is_understood(&self) -> bool {
-        self.heard.is_some()
     }
 
     pub(super) fn is_blocked_inbound(&self) -> bool {

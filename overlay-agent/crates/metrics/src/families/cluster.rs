@@ -17,32 +17,31 @@ pub(super) fn families(cluster: &ClusterStatus) -> Vec<Family> {
             heard,
         ));
     }
-    if let Some(summary) = &cluster.summary {
-        let gone = summary.down + summary.unknown;
-        let nodes = [
-            ("ready", summary.nodes.saturating_sub(gone)),
-            ("down", summary.down),
-            ("unknown", summary.unknown),
-        ];
-        families.extend([
-            Family::by(
-                "state",
-                "overlay_nodes",
-                "Nodes in the cluster, including this one",
-                nodes,
-            ),
-            Family::single(
-                "overlay_networks",
-                "Networks in the cluster, including the ingress network",
-                summary.networks,
-            ),
-            Family::single(
-                "overlay_services",
-                "Services in the cluster",
-                summary.services,
-            ),
-        ]);
-    }
+    let summary = &cluster.summary;
+    let gone = summary.down + summary.unknown;
+    let nodes = [
+        ("ready", summary.nodes.saturating_sub(gone)),
+        ("down", summary.down),
+        ("unknown", summary.unknown),
+    ];
+    families.extend([
+        Family::by(
+            "state",
+            "overlay_nodes",
+            "Nodes in the cluster, including this one",
+            nodes,
+        ),
+        Family::single(
+            "overlay_networks",
+            "Networks in the cluster, including the ingress network",
+            summary.networks,
+        ),
+        Family::single(
+            "overlay_services",
+            "Services in the cluster",
+            summary.services,
+        ),
+    ]);
     families
 }
 

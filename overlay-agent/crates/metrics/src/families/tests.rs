@@ -83,7 +83,7 @@ fn status() -> Status {
                 failed: 1,
                 ..GossipStatus::default()
             },
-            summary: Some(ClusterSummary::default()),
+            summary: ClusterSummary::default(),
         }),
     }
 }

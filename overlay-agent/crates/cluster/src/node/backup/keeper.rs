@@ -37,9 +37,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 20;
 
-/// Interval after all managers have refused to send backups: they run an older release.
-const UNSUPPORTED_PAUSE: Duration = Duration::from_mins(1);
-
 /// Whether a worker is one of those that keep a backup: the first ones by identifier.
 fn is_keeper(view: &ClusterView, node: NodeId) -> bool {
     let workers = view
@@ -84,11 +81,7 @@ pub async fn keep(
                         error = chain(&error),
                         "could not fetch a newer sealed backup"
                     );
-                    if error.is_unknown_call() {
-                        UNSUPPORTED_PAUSE
-                    } else {
-                        MIN_PAUSE
-                    }
+                    MIN_PAUSE
                 }
             };
             sleep(pause).await;

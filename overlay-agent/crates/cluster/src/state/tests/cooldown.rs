@@ -114,7 +114,6 @@ fn what_a_leader_prefers_is_a_hint_and_survives_a_snapshot() {
 
     let service = world.state.view().services[&service(2)].clone();
     assert_eq!(service.networks[&vni], [address("10.1.0.9")]);
-    assert_eq!(world.state.last_incompatible(), world.index);
     assert_ne!(taken, [address("10.1.0.9")]);
 }
 

@@ -197,7 +197,6 @@ fn the_balance_is_set_checked_and_reset() {
         [Balance::Local, Balance::Client, Balance::Even]
     );
     assert!(reset.options.is_empty());
-    assert_eq!(world.state.last_incompatible(), world.state.applied());
     assert_eq!(
         refusal(&mut world, spec(2, "balance", "near")),
         "invalid option balance=near: expected `local`, `client` or no value"
@@ -241,7 +240,6 @@ fn a_service_of_dockers_swarm_gives_up_the_managers_addresses() {
     };
 
     assert_eq!(vips(&world.edit(1, edit).unwrap()), [address("10.1.0.150")]);
-    assert_eq!(world.state.last_incompatible(), world.state.applied());
 }
 
 #[test]

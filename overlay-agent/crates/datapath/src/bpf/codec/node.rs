@@ -14,7 +14,7 @@ impl Codec for NodeEntry {
             front_ipv4: self.front.map_or([0; 4], |front| front.octets()),
             ingress_vni: self.ingress.map_or(0, u32::from),
             gateway_mac: self.gateway_mac.encode(),
-            has_bans: self.has_bans.map(u8::from),
+            has_bans: [0; 2],
             dns_ifindex: self.dns_ifindex,
             direct: self.direct.map(|direct| match direct {
                 DirectPath::All => DIRECT_ALL,
@@ -33,7 +33,6 @@ impl Codec for NodeEntry {
             gateway_far: value.gateway_far,
             gateway_near: value.gateway_near,
             front: (value.has_front != 0).then(|| value.front_ipv4.into()),
-            has_bans: value.has_bans.map(|has| has != 0),
             direct: value.direct.map(|direct| match direct {
                 DIRECT_ALL => DirectPath::All,
                 DIRECT_FOR_DSR => DirectPath::DirectReturn,

@@ -162,7 +162,7 @@ proptest! {
     ) {
         survives(NodeEntry {
             may_redirect: true,
-            has_bans: [false, true], direct: [overlay_model::DirectPath::DirectReturn, overlay_model::DirectPath::None],
+            direct: [overlay_model::DirectPath::DirectReturn, overlay_model::DirectPath::None],
         dns_ifindex: 12,
             gateway_far,
             gateway_near,

@@ -166,7 +166,6 @@ impl Ends {
                 .contains(&EndpointKey::new(flow.vni, address))
         };
         match flow.kind {
-            _ if flow.is_legacy_masquerade() => true,
             FLOW_NO_NAT if flow.session != 0 => !self.policies.contains(&flow.ifindex()),
             FLOW_NO_NAT => !self.interfaces.contains(&flow.ifindex()),
             _ if flow.backend != 0 && !self.backends.contains(&flow.backend) => true,

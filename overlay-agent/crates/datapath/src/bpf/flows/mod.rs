@@ -46,30 +46,24 @@ enum Write {
 #[derive(Debug)]
 pub struct Flows {
     pins: Pins,
-    name: &'static str,
     table: HashMap<MapData, FlowKey, Flow>,
 }
 
 impl Flows {
     pub fn open(pins: &Pins) -> Result<Self, Error> {
-        Self::named(pins, map::FLOW)
-    }
-
-    fn named(pins: &Pins, name: &'static str) -> Result<Self, Error> {
         Ok(Self {
             pins: pins.clone(),
-            name,
-            table: open(pins, name)?,
+            table: open(pins, map::FLOW)?,
         })
     }
 
     fn get(&self, key: &FlowKey) -> Result<Option<Flow>, Error> {
-        found(self.table.get(key, 0)).map_err(failed("read", self.name))
+        found(self.table.get(key, 0)).map_err(failed("read", map::FLOW))
     }
 
     fn entries(&self) -> Result<Vec<(FlowKey, Flow)>, Error> {
         let mut entries = Vec::new();
-        visit(&self.pins, self.name, |key, flow| entries.push((key, flow)))?;
+        visit(&self.pins, map::FLOW, |key, flow| entries.push((key, flow)))?;
         Ok(entries)
     }
 
@@ -80,7 +74,7 @@ impl Flows {
             Err(error) if matches!(map_errno(&error), Some(libc::EEXIST | libc::ENOENT)) => {
                 Ok(true)
             }
-            written => written.map(|()| true).map_err(failed("write", self.name)),
+            written => written.map(|()| true).map_err(failed("write", map::FLOW)),
         }
     }
 
@@ -88,7 +82,7 @@ impl Flows {
     fn remove(&mut self, key: &FlowKey) -> Result<bool, Error> {
         match self.table.remove(key) {
             Err(error) if map_errno(&error) == Some(libc::ENOENT) => Ok(false),
-            removed => removed.map(|()| true).map_err(failed("clear", self.name)),
+            removed => removed.map(|()| true).map_err(failed("clear", map::FLOW)),
         }
     }
 }

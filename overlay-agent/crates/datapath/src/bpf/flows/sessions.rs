@@ -76,7 +76,7 @@ impl Flows {
     }
 
     /// Whether the connection has an entry. It keeps a session that it has.
-    pub(super) fn set_session(&mut self, key: &FlowKey, session: u8) -> Result<bool, Error> {
+    fn set_session(&mut self, key: &FlowKey, session: u8) -> Result<bool, Error> {
         let Some(flow) = self.get(key)? else {
             return Ok(false);
         };
@@ -95,7 +95,7 @@ impl Flows {
     }
 
     /// Lets the programs look into the table.
-    pub(super) fn expect(&self) -> Result<(), Error> {
+    fn expect(&self) -> Result<(), Error> {
         let mut seen: Array<MapData, u32> = open(&self.pins, map::FLOW_SEEN)?;
         seen.set(0, 1, 0).map_err(failed("write", map::FLOW_SEEN))
     }

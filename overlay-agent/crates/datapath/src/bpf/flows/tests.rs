@@ -5,11 +5,10 @@ use overlay_common::{
     endpoint::EndpointKey,
     flow::{
         FLOW_FORWARD, FLOW_REVERSE,
-        progress::{CLOSING, ConnState, FINISHED, OPEN, RESET, SILENT, STARTED},
+        progress::{CLOSING, FINISHED, OPEN, RESET, SILENT, STARTED},
         quota::QuotaHolder,
     },
-    interface::Interface,
-    policy::{SESSION_INBOUND, SESSION_KNOWN, Session, SessionKey},
+    policy::SESSION_KNOWN,
 };
 use overlay_model::FlowTimeouts;
 use zerocopy::FromZeros as _;
@@ -126,58 +125,4 @@ fn a_connection_needs_its_client_and_its_task_or_its_policy() {
     assert_eq!(lack(&ends), [false, false]);
     ends.backends.clear();
     assert_eq!(lack(&ends), [true, false]);
-}
-
-#[test]
-fn a_session_of_0_2_0_keeps_its_opener_and_may_be_half_closed() {
-    let interface = Interface {
-        ipv4: TASK,
-        vni: 7,
-        ..Interface::new_zeroed()
-    };
-    let key = SessionKey {
-        own: TASK,
-        peer: CLIENT,
-        ifindex: 4,
-        own_port: [0, 80],
-        peer_port: [9, 9],
-        protocol: 6,
-    };
-    let convert = |key: SessionKey, flags| {
-        earlier::convert(
-            &key,
-            Session {
-                flags,
-                ..Session::new_zeroed()
-            },
-            &interface,
-        )
-    };
-
-    for (flags, conn_state) in [
-        (1, ConnState::Opening),
-        (9, ConnState::Established),
-        (25, ConnState::HalfClosed),
-    ] {
-        let entries = [convert(key, flags).unwrap()];
-        assert_eq!(entries[0].0, pair(6, [OPEN; 2])[0].0);
-        assert_eq!(entries[0].1.session, SESSION_KNOWN | SESSION_INBOUND);
-        assert_eq!(connections(&entries)[0].conn_state(), conn_state);
-    }
-    assert!(
-        convert(SessionKey { own: VIP, ..key }, 0)
-            .unwrap()
-            .0
-            .is_per_interface()
-    );
-    assert_eq!(
-        convert(
-            SessionKey {
-                protocol: 0x111,
-                ..key
-            },
-            0
-        ),
-        None
-    );
 }

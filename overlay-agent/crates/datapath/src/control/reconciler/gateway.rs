@@ -61,29 +61,6 @@ impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
         }
     }
 
-    /// Replaces the gateway's programs before its rules. Ours understand the rules of 0.4.0, but its programs would apply policies to the
-    /// clients that our rules translate. Earlier releases have the direct path, and need the new rules first.
-    pub(super) fn take_over_gateway(&mut self, actual: &Tables) -> Result<(), OperationError> {
-        let Some(node) = actual
-            .node
-            .get(&())
-            .filter(|it| it.direct != [DirectPath::All; 2])
-        else {
-            return Ok(());
-        };
-        let attached = self.datapath.hooks()?;
-        for (program, ifindex) in [
-            (Program::FromUnderlay, node.gateway_far),
-            (Program::FromHost, node.gateway_near),
-        ] {
-            let hook = Hook { program, ifindex };
-            if attached.contains(&hook) {
-                self.attach_or_forget(hook)?;
-            }
-        }
-        Ok(())
-    }
-
     /// Warns about a new error; every audit tries again.
     fn report(&mut self, error: &OperationError) {
         let message = chain(error);
@@ -115,7 +92,6 @@ impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
                 IpAddr::V4(front) if !self.pools.are_legacy => Some(front),
                 IpAddr::V4(_) | IpAddr::V6(_) => None,
             },
-            has_bans: gateway.has_bans,
             direct: self.direct,
             dns_ifindex: gateway.dns.unwrap_or_default(),
             ingress,

@@ -248,7 +248,6 @@ impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
         self.listeners.set_endpoints(attachments.clone());
         if !std::mem::replace(&mut self.has_synced, true) {
             self.policies.inherit(&actual);
-            self.take_over_gateway(&actual)?;
         }
         attachments
             .clone()

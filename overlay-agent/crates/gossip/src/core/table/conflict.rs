@@ -1,5 +1,5 @@
 //! Which node wins an address: the one that claims it and holds its lease. The position that another node's claim names
-//! is not trusted; only earlier releases decide by it.
+//! is not trusted.
 //!
 //! Docker Swarm gives out the addresses of its networks, also while no manager grants leases. There, a claim without a lease
 //! wins if it is the only one.

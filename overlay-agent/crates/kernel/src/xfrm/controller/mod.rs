@@ -46,17 +46,12 @@ pub struct Outgoing {
     pub keys: KeyMessage,
 }
 
-/// Why encrypted packets are lost between this node and a peer.
+/// Something drops encrypted packets between this node and a peer, in these directions.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Obstacle {
-    /// Something drops them, in these directions.
-    Blocked {
-        is_in_udp: bool,
-        inbound: bool,
-        outbound: bool,
-    },
-    /// This node needs ESP in UDP, which the peer's release does not know.
-    OldRelease,
+pub struct Obstacle {
+    pub is_in_udp: bool,
+    pub inbound: bool,
+    pub outbound: bool,
 }
 
 /// The cluster as far as encryption needs it.
@@ -339,8 +334,7 @@ impl<K: Kernel> XfrmController<K> {
                 continue;
             };
             self.count += 1;
-            // Older releases would count a probe as malformed.
-            let can_probe = keys.current.is_some() && exchange.transport.is_understood();
+            let can_probe = keys.current.is_some();
             let peer = self.surroundings.peers.get(node).filter(|_| can_probe);
             let transport = TransportMessage {
                 stamp: sequence,
@@ -414,23 +408,12 @@ impl<K: Kernel> XfrmController<K> {
         let needs_udp = self.identity.needs_udp;
         self.in_use().filter_map(move |(node, exchange)| {
             let transport = &exchange.transport;
-            let (inbound, outbound) = (
-                transport.is_blocked_inbound(),
-                transport.is_blocked_outbound(),
-            );
-            if inbound || outbound {
-                let is_in_udp = transport.is_in_udp(needs_udp);
-                return Some((
-                    *node,
-                    Obstacle::Blocked {
-                        is_in_udp,
-                        inbound,
-                        outbound,
-                    },
-                ));
-            }
-            let is_old = needs_udp && exchange.is_answered() && !transport.is_understood();
-            is_old.then_some((*node, Obstacle::OldRelease))
+            let obstacle = Obstacle {
+                is_in_udp: transport.is_in_udp(needs_udp),
+                inbound: transport.is_blocked_inbound(),
+                outbound: transport.is_blocked_outbound(),
+            };
+            (obstacle.inbound || obstacle.outbound).then_some((*node, obstacle))
         })
     }
 

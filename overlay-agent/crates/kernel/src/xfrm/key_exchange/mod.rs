@@ -140,11 +140,6 @@ impl KeyExchange {
         self.current.is_some() || self.offered.is_some() || !self.standing.is_empty()
     }
 
-    /// Whether the peer has told this run of the agent which key it uses.
-    pub fn is_answered(&self) -> bool {
-        self.peer_current.is_some()
-    }
-
     /// Whether both directions use keys of this generation.
     pub fn is_converged(&self, generation: u32) -> bool {
         let is_there = |key_id: Option<KeyId>| key_id.is_some_and(|it| it.generation == generation);
