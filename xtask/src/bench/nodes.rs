@@ -33,6 +33,10 @@ const FIRST: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
 /// How long all workers may take to join, or to hear of a change.
 const HEARD: Duration = Duration::from_mins(5);
 
+/// The managers give up a worker without gossip 20 seconds after it has joined, probe its host, and plan their maps anew.
+/// They are idle only after that.
+const SETTLED: Duration = Duration::from_secs(25);
+
 const IDLE: Duration = Duration::from_secs(20);
 
 const CHANGES: u32 = 15;
@@ -83,7 +87,7 @@ fn measure(count: u32, program: &Path, binaries: &Binaries, report: &mut Report)
     add("join_each", "ms", milliseconds(begun) / f64::from(count));
 
     progress.step(&format!("{subject}: idle"));
-    interrupt::pause(IDLE / 2)?;
+    interrupt::pause(SETTLED)?;
     let managers = swarm.hosts().iter().map(Process::agent_of);
     let managers: Vec<Process> = managers.collect::<Result<_>>()?;
     for (manager, share) in managers.iter().zip(Process::idle_shares(&managers, IDLE)?) {
