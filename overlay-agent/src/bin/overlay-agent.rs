@@ -10,6 +10,7 @@ use std::{
     path::{Path, PathBuf},
     pin::pin,
     process::ExitCode,
+    time::Duration,
 };
 
 use anyhow::{Context as _, bail};
@@ -35,6 +36,9 @@ use tokio_util::sync::CancellationToken;
 /// musl's allocator returns memory to the kernel at once, and all threads share its lock. That took a fifth of the agent's CPU time.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
+
+/// How often free memory is returned to the kernel.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Run the overlay agent on this node
 ///
@@ -260,7 +264,16 @@ fn daemon(arguments: Arguments) -> anyhow::Result<()> {
         .enable_all()
         .build();
     let runtime = runtime.context("could not start the async runtime")?;
+    runtime.spawn(release_memory());
     runtime.block_on(run_until_signalled(settings))
+}
+
+/// mimalloc only does this while the agent is busy. An idle one would keep what it has needed to load the programs.
+async fn release_memory() {
+    loop {
+        tokio::time::sleep(RELEASE_INTERVAL).await;
+        mimalloc::collect(true);
+    }
 }
 
 /// Disables core dumps: the agent's memory holds keys, which must not end up in a file.
