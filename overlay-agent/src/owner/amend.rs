@@ -31,6 +31,13 @@ pub(crate) enum Amendment {
         aliases: Vec<String>,
     },
     SearchOrder(overlay_model::SearchOrder),
+    /// Sets all that is known of a container before it runs, so that the file is written once.
+    Starting {
+        name: String,
+        search_order: overlay_model::SearchOrder,
+        /// The endpoint becomes a task of its service.
+        policy: Box<EndpointPolicy>,
+    },
     /// Docker has moved its interface into this network namespace.
     Moved(PathBuf),
     /// Moves its interface into this network namespace, in Docker's place.
@@ -82,6 +89,17 @@ impl Owner {
             Amendment::SearchOrder(search_order) => Attachment {
                 search_order,
                 ..(*present).clone()
+            },
+            // Its interface is still on the host, and gets its routes when Docker has moved it.
+            Amendment::Starting {
+                name,
+                search_order,
+                policy,
+            } => Attachment {
+                search_order,
+                service: policy.service.as_ref().map(|service| service.id),
+                policy: *policy,
+                ..self.named(&present, name, Vec::new())
             },
             Amendment::Moved(namespace) => self.configure_moved(&present, &namespace)?,
             Amendment::Enter(namespace) => self.enter(&present, &namespace)?,

@@ -87,17 +87,19 @@ impl Starting {
         endpoint: &str,
     ) -> Result<(), ApiError> {
         let amend = |amendment| agent.amend(endpoint.to_owned(), amendment);
-        amend(Amendment::SearchOrder(self.networks.search_order(network))).await?;
+        let search_order = self.networks.search_order(network);
         let Some(policy) = self.policy else {
-            return Ok(());
+            return amend(Amendment::SearchOrder(search_order)).await;
         };
-        let (name, aliases) = (self.name, Vec::new());
-        amend(Amendment::Names { name, aliases }).await?;
-        if let (Some(service), Some(swarm)) = (&policy.service, &agent.plane()?.swarm) {
+        if let (Some(_), Some(swarm)) = (&policy.service, &agent.plane()?.swarm) {
             swarm.report(endpoint.to_owned(), TaskState::Starting);
-            amend(Amendment::Task(Some(service.id))).await?;
         }
-        amend(Amendment::Policy(policy.into())).await
+        let starting = Amendment::Starting {
+            name: self.name,
+            search_order,
+            policy: policy.into(),
+        };
+        amend(starting).await
     }
 }
 
