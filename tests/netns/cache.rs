@@ -1,14 +1,18 @@
 //! What makes traffic between hosts fast. The flow cache follows every change while packets flow.
 
+use std::{fs, process::Command, thread, time::Duration};
+
 use overlay_kernel::netlink::Socket;
 use overlay_tests::{
     Container, Counters, Namespace, Pair, Wiring,
     cluster::{BLUE, Guest},
     eventually, link,
+    process::Daemon,
     static_config::Encap,
     swarm::AGREED,
     traffic::Exchange,
     underlay::Families,
+    words,
 };
 
 use crate::{
@@ -51,6 +55,57 @@ fn a_busy_flow_follows_the_hosts_routes_neighbours_and_policies() {
             torrents[1].expect_flowing(&undo);
         }
     }
+}
+
+#[test]
+fn a_new_port_of_dockers_bridge_empties_no_cache_and_lists_no_addresses() {
+    /// Longer than the agent waits for further notifications.
+    const BURST: Duration = Duration::from_millis(500);
+    let pair = Pair::start().expect("a pair");
+    let ip = |lines: &[String]| pair.a.namespace().ip(lines).expect("a change");
+    let log = pair.a.run_dir().join("strace.log");
+    fs::write(&log, "").expect("a log");
+    let count = |text| {
+        let traced = fs::read_to_string(&log).expect("a log");
+        traced.matches(text).count()
+    };
+    let mut strace = Command::new("strace");
+    strace.args(words("--follow-forks --trace=bpf,sendto --attach"));
+    strace.arg(pair.a.agent_pid().expect("an agent").to_string());
+    let _strace = Daemon::start("strace", &mut strace, &log).expect("strace");
+    eventually(AGREED, "strace does not attach", || count("attached") > 0);
+    // strace only decodes netlink within its own network namespace. 0x16 is `RTM_GETADDR`.
+    let work = || {
+        let listings = count("nlmsg_type=RTM_GETADDR") + count("nlmsg_type=0x16 ");
+        [count("/CACHE_EPOCH"), listings]
+    };
+    ip(&["link add docker_gwbridge address 02:00:00:00:00:42 up type bridge".to_owned()]);
+
+    // The first port gives the bridge its carrier, and an audit may come at any time.
+    let mut number = 0;
+    eventually(AGREED, "each port causes work", || {
+        number += 1;
+        let before = work();
+        ip(&[
+            format!("link add veth{number}h type veth peer name veth{number}c"),
+            format!("link set veth{number}h master docker_gwbridge"),
+            format!(
+                "link set veth{number}c netns {}",
+                pair.one.namespace().name()
+            ),
+            format!("link set veth{number}h up"),
+        ]);
+        let up = [format!("link set veth{number}c up")];
+        pair.one.namespace().ip(&up).expect("a carrier");
+        thread::sleep(BURST);
+        work() == before
+    });
+
+    let before = work();
+    ip(&["link set docker_gwbridge mtu 1400".to_owned()]);
+    eventually(AGREED, "a real change is ignored", || {
+        work().iter().zip(before).all(|(now, before)| *now > before)
+    });
 }
 
 #[test]

@@ -41,18 +41,10 @@ impl ContainerLinks {
         self.gateway_ports.len()
     }
 
-    /// Notes a change, and returns whether it only concerns containers. `name` is `None` for an interface that is gone.
-    pub(super) fn take(&mut self, change: Change, name: impl Fn(u32) -> Option<String>) -> bool {
-        match change {
-            Change::LinkChanged { ifindex, state } => {
-                let master = state.master.filter(|it| *it != ifindex).and_then(&name);
-                if master.as_deref() == Some(docker_gateway::NAME) {
-                    self.gateway_ports.insert(ifindex);
-                } else {
-                    self.gateway_ports.remove(&ifindex);
-                }
-                self.take_link(ifindex, state, name(ifindex).as_deref(), master.as_deref())
-            }
+    /// Notes a change, and returns whether it only concerns containers. `name` looks up another interface.
+    pub(super) fn take(&mut self, change: &Change, name: impl Fn(u32) -> Option<String>) -> bool {
+        match *change {
+            Change::LinkChanged { ifindex, ref state } => self.take_link(ifindex, state, name),
             Change::LinkGone { ifindex } => {
                 self.bridges.remove(&ifindex);
                 self.gateway_ports.remove(&ifindex);
@@ -73,23 +65,27 @@ impl ContainerLinks {
     fn take_link(
         &mut self,
         ifindex: u32,
-        state: LinkState,
-        name: Option<&str>,
-        master: Option<&str>,
+        state: &LinkState,
+        name: impl Fn(u32) -> Option<String>,
     ) -> bool {
         let was_veth = self.veths.remove(&ifindex);
-        let was_ours = self.ours.remove(&ifindex);
         let of_bridge = self.bridges.remove(&ifindex);
-        if name.map_or(was_ours, is_our_name) {
+        self.ours.remove(&ifindex);
+        self.gateway_ports.remove(&ifindex);
+        if is_our_name(&state.name) {
             return self.ours.insert(ifindex);
         }
-        if name.is_some_and(is_dockers_bridge) {
-            self.bridges.insert(ifindex, state);
-            return of_bridge == Some(state);
+        if is_dockers_bridge(&state.name) {
+            self.bridges.insert(ifindex, state.clone());
+            return of_bridge.as_ref() == Some(state);
+        }
+        let master = state.master.and_then(name).unwrap_or_default();
+        if master == docker_gateway::NAME {
+            self.gateway_ports.insert(ifindex);
         }
         (was_veth || state.is_new)
-            && (!state.is_up || master.is_some_and(is_dockers_bridge))
-            && name.is_none_or(|name| name.starts_with("veth"))
+            && (!state.is_up || is_dockers_bridge(&master))
+            && state.name.starts_with("veth")
             && self.veths.insert(ifindex)
     }
 }
@@ -110,6 +106,7 @@ mod tests {
 
     fn link(ifindex: u32, is_new: bool, is_up: bool, master: Option<u32>) -> Change {
         let state = LinkState {
+            name: name(ifindex).unwrap(),
             is_new,
             is_up,
             master,
@@ -126,9 +123,10 @@ mod tests {
     #[test]
     fn only_dockers_bridges_may_repeat_themselves_unnoticed() {
         let mut links = ContainerLinks::default();
-        let with_mtu = Change::LinkChanged {
+        let with_mtu = || Change::LinkChanged {
             ifindex: BRIDGE,
             state: LinkState {
+                name: name(BRIDGE).unwrap(),
                 mtu: Some(1400),
                 ..LinkState::default()
             },
@@ -137,28 +135,29 @@ mod tests {
             (link(BRIDGE, false, true, None), false),
             (link(BRIDGE, false, true, None), true),
             (link(BRIDGE, false, false, None), false),
-            (with_mtu, false),
-            (with_mtu, true),
+            (with_mtu(), false),
+            (with_mtu(), true),
             (Change::LinkGone { ifindex: BRIDGE }, false),
-            (with_mtu, false),
+            (with_mtu(), false),
             // Its offloads may have changed.
             (link(NIC, false, true, None), false),
             (link(NIC, false, true, None), false),
         ] {
-            assert_eq!(links.take(change, name), expected, "{change:?}");
+            assert_eq!(links.take(&change, name), expected, "{change:?}");
         }
     }
 
     #[test]
-    fn a_device_of_the_agent_is_recognised_after_it_has_gone() {
+    fn a_device_is_recognised_although_it_has_gone_meanwhile() {
         let mut links = ContainerLinks::default();
         let gone = |_| None;
 
-        assert!(links.take(link(OURS, true, false, None), name));
-        assert!(!links.take(Change::AddressChanged { ifindex: OURS }, name));
-        assert!(links.take(link(OURS, false, false, None), gone));
-        assert!(links.take(Change::LinkGone { ifindex: OURS }, gone));
-        assert!(!links.take(link(NIC, false, false, None), gone));
+        assert!(links.take(&link(OURS, true, false, None), name));
+        assert!(!links.take(&Change::AddressChanged { ifindex: OURS }, name));
+        assert!(links.take(&link(OURS, false, false, None), gone));
+        assert!(links.take(&Change::LinkGone { ifindex: OURS }, gone));
+        assert!(links.take(&link(VETH, true, false, None), gone));
+        assert!(!links.take(&link(NIC, false, false, None), gone));
     }
 
     #[test]
@@ -173,7 +172,7 @@ mod tests {
             (link(NIC, false, true, Some(VRF)), 1),
             (Change::LinkGone { ifindex: VETH }, 0),
         ] {
-            links.take(change, name);
+            links.take(&change, name);
             assert_eq!(links.count_gateway_ports(), expected, "{change:?}");
         }
     }
@@ -203,7 +202,7 @@ mod tests {
             (link(VETH, false, false, None), false),
             (link(VETH, true, true, Some(VRF)), false),
         ] {
-            assert_eq!(links.take(change, name), expected, "{change:?}");
+            assert_eq!(links.take(&change, name), expected, "{change:?}");
         }
     }
 }

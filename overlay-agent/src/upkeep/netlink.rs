@@ -69,8 +69,8 @@ pub(super) async fn watch(
                 continue;
             }
         };
-        let is_of_containers = containers.take(change, name_of);
-        if !is_of_containers && may_concern_the_cache(change, &shared) {
+        let is_of_containers = containers.take(&change, name_of);
+        if !is_of_containers && may_concern_the_cache(&change, &shared) {
             clear_cache(&shared);
         }
         if let Change::LinkChanged { .. } = change {
@@ -80,14 +80,13 @@ pub(super) async fn watch(
             // It may hide the routes to containers.
             refresh_at = Some(quiet_until);
         }
-        if note_suspect(change, &mut suspects) {
+        if note_suspect(&change, &mut suspects) {
             check_at.get_or_insert_with(|| Instant::now() + DEBOUNCE);
         }
-        let reaction = read(change, &shared);
-        if !is_of_containers && reaction.may_concern_the_underlay {
+        if !is_of_containers && may_concern_the_underlay(&change, &shared) {
             refresh_at.get_or_insert_with(|| Instant::now() + DEBOUNCE);
         }
-        if let Some(command) = reaction.command
+        if let Some(command) = removal(&change, &shared)
             && commands.send(command).await.is_err()
         {
             return Ok(());
@@ -97,8 +96,8 @@ pub(super) async fn watch(
 
 /// Besides what the tables say, the flow cache holds routes to clients and the MAC addresses of next hops. It only has these
 /// addresses for packets to other nodes.
-fn may_concern_the_cache(change: Change, shared: &Shared) -> bool {
-    !matches!(change, Change::NeighbourChanged { ifindex } if !leads_to_nodes(ifindex, shared))
+fn may_concern_the_cache(change: &Change, shared: &Shared) -> bool {
+    !matches!(*change, Change::NeighbourChanged { ifindex } if !leads_to_nodes(ifindex, shared))
 }
 
 fn clear_cache(shared: &Shared) {
@@ -137,9 +136,11 @@ fn warn_unwatched(error: &(dyn std::error::Error + 'static)) {
 }
 
 /// Returns whether the change adds a suspect.
-fn note_suspect(change: Change, suspects: &mut Suspects) -> bool {
-    match change {
-        Change::LinkChanged { ifindex, state } => !state.is_up && suspects.changed.insert(ifindex),
+fn note_suspect(change: &Change, suspects: &mut Suspects) -> bool {
+    match *change {
+        Change::LinkChanged { ifindex, ref state } => {
+            !state.is_up && suspects.changed.insert(ifindex)
+        }
         Change::LinkGone { ifindex } | Change::Cleared { ifindex } => {
             suspects.cleared.insert(ifindex)
         }
@@ -151,44 +152,30 @@ fn note_suspect(change: Change, suspects: &mut Suspects) -> bool {
     }
 }
 
-#[derive(Default)]
-struct Reaction {
-    command: Option<Command>,
-    may_concern_the_underlay: bool,
-}
-
-fn read(change: Change, shared: &Shared) -> Reaction {
-    match change {
-        Change::LinkGone { ifindex } if shared.directory().by_ifindex(ifindex).is_some() => {
-            Reaction {
-                command: Some(Command::LinkGone(ifindex)),
-                may_concern_the_underlay: false,
-            }
-        }
-        Change::LinkGone { ifindex } => Reaction {
-            command: None,
-            may_concern_the_underlay: leads_to_nodes(ifindex, shared),
-        },
-        Change::LinkChanged { ifindex, .. } => Reaction {
-            command: None,
-            may_concern_the_underlay: name_of(ifindex).is_some(),
-        },
-        Change::AddressChanged { .. }
+fn may_concern_the_underlay(change: &Change, shared: &Shared) -> bool {
+    match *change {
+        Change::LinkGone { ifindex } => leads_to_nodes(ifindex, shared),
+        Change::LinkChanged { .. }
+        | Change::AddressChanged { .. }
         | Change::RouteChanged { .. }
         | Change::RuleChanged
-        | Change::Cleared { .. } => Reaction {
-            command: None,
-            may_concern_the_underlay: true,
-        },
-        Change::NeighbourChanged { .. } => Reaction::default(),
-        Change::Overrun => {
-            warn!("netlink notifications were lost; rescanning interfaces and routes");
-            Reaction {
-                command: Some(Command::Sweep),
-                may_concern_the_underlay: true,
-            }
-        }
+        | Change::Cleared { .. }
+        | Change::Overrun => true,
+        Change::NeighbourChanged { .. } => false,
     }
+}
+
+/// The command for the owner if the change may have removed an endpoint's interface.
+fn removal(change: &Change, shared: &Shared) -> Option<Command> {
+    if *change == Change::Overrun {
+        warn!("netlink notifications were lost; rescanning interfaces and routes");
+        return Some(Command::Sweep);
+    }
+    let Change::LinkGone { ifindex } = *change else {
+        return None;
+    };
+    let is_endpoint = shared.directory().by_ifindex(ifindex).is_some();
+    is_endpoint.then_some(Command::LinkGone(ifindex))
 }
 
 fn name_of(ifindex: u32) -> Option<String> {

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use super::{
     Error, Namespace,
     error::Failure,
-    message::{Message, Messages, attributes, find, mac},
+    message::{Message, Messages, attributes, find, mac, text},
 };
 
 /// Holds the notifications of some thousand interfaces that are created or deleted at once.
@@ -44,7 +44,7 @@ const GROUPS: [u32; 8] = [
 ];
 
 /// A change. It says what to read again, not the new state.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Change {
     /// An interface was deleted or moved to another namespace.
     LinkGone {
@@ -68,8 +68,9 @@ pub enum Change {
 }
 
 /// What a notification says about an interface. It may be outdated already.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct LinkState {
+    pub name: String,
     /// Whether it was just created, or moved into this namespace.
     pub is_new: bool,
     pub is_up: bool,
@@ -173,13 +174,15 @@ fn decode(message: &Message<'_>) -> Result<Option<Change>, DecodeError> {
             if kind == libc::RTM_DELLINK && header.interface_family == AddressFamily::Unspec {
                 Change::LinkGone { ifindex }
             } else {
+                let value = |kind| find(message.payload, LINK_HEADER, kind);
                 let state = LinkState {
+                    name: text(value(libc::IFLA_IFNAME)?.unwrap_or_default()),
                     is_new: header.change_mask.bits() == u32::MAX,
                     is_up: header.flags.contains(LinkFlags::Up),
                     master: index(LINK_HEADER, libc::IFLA_MASTER)?,
                     has_carrier: header.flags.contains(LinkFlags::LowerUp),
                     mtu: index(LINK_HEADER, libc::IFLA_MTU)?,
-                    mac: find(message.payload, LINK_HEADER, libc::IFLA_ADDRESS)?.and_then(mac),
+                    mac: value(libc::IFLA_ADDRESS)?.and_then(mac),
                 };
                 Change::LinkChanged { ifindex, state }
             }
@@ -269,6 +272,7 @@ mod tests {
         let state = LinkState {
             is_up: true,
             has_carrier: true,
+            name: left.link.name.clone(),
             mtu: Some(1300),
             mac: left.link.mac,
             ..LinkState::default()
@@ -322,6 +326,7 @@ mod tests {
         let state = LinkState {
             is_up: true,
             has_carrier: true,
+            name: right.link.name.clone(),
             mtu: Some(right.link.mtu),
             mac: right.link.mac,
             ..LinkState::default()
