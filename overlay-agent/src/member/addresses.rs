@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeSet,
     net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket},
+    sync::atomic::{AtomicU32, Ordering},
 };
 
 use ipnet::IpNet;
@@ -12,7 +13,7 @@ use overlay_api::{
 };
 use overlay_cluster::node::LocalNode;
 use overlay_config::SwarmSettings;
-use overlay_kernel::netlink::Socket;
+use overlay_kernel::netlink::{self, InterfaceAddress, Socket};
 use overlay_model::{SHORT_ID, is_link_local};
 
 use crate::host_network::TUNNEL_NAME;
@@ -48,6 +49,7 @@ struct LocalAddress {
     address: IpAddr,
     prefix_length: u8,
     interface: String,
+    ifindex: u32,
 }
 
 impl LocalAddress {
@@ -270,8 +272,16 @@ pub(crate) fn any_address() -> Option<IpAddr> {
 
 /// Whether this host has an address; also true if that cannot be read.
 pub(super) fn is_local(address: IpAddr) -> bool {
-    local_addresses().map_or(true, |local| {
-        local.iter().any(|local| local.address == address)
+    /// The interface at which an address was found last. A node asks for its own every few seconds, and a host may have thousands.
+    static LAST: AtomicU32 = AtomicU32::new(0);
+    let find = |all: Vec<LocalAddress>| all.into_iter().find(|local| local.address == address);
+    let last = LAST.load(Ordering::Relaxed);
+    if usable(|socket| socket.addresses(last)).is_ok_and(|there| find(there).is_some()) {
+        return true;
+    }
+    local_addresses().map_or(true, |all| {
+        let found = find(all).inspect(|local| LAST.store(local.ifindex, Ordering::Relaxed));
+        found.is_some()
     })
 }
 
@@ -287,9 +297,15 @@ pub(crate) fn host_routes() -> Result<Vec<IpNet>, ApiError> {
 }
 
 /// Addresses of this host that other hosts may reach.
-fn local_addresses() -> Result<Vec<LocalAddress>, overlay_kernel::netlink::Error> {
+fn local_addresses() -> Result<Vec<LocalAddress>, netlink::Error> {
+    usable(Socket::all_addresses)
+}
+
+fn usable(
+    list: impl FnOnce(&mut Socket) -> Result<Vec<InterfaceAddress>, netlink::Error>,
+) -> Result<Vec<LocalAddress>, netlink::Error> {
     let mut socket = Socket::open()?;
-    let mut addresses = socket.all_addresses()?;
+    let mut addresses = list(&mut socket)?;
     addresses.retain(|found| !is_link_local(found.address) && !found.address.is_loopback());
     let devices: BTreeSet<u32> = addresses.iter().map(|found| found.ifindex).collect();
     let links = socket.links_at(devices)?;
@@ -300,6 +316,7 @@ fn local_addresses() -> Result<Vec<LocalAddress>, overlay_kernel::netlink::Error
             address: found.address,
             prefix_length: found.prefix_length,
             interface: link.name.clone(),
+            ifindex: link.ifindex,
         })
     });
     Ok(local.collect())
@@ -337,6 +354,7 @@ mod tests {
             address: address.parse().unwrap(),
             prefix_length: 24,
             interface: (*interface).to_owned(),
+            ifindex: 2,
         });
         local.collect()
     }
