@@ -18,7 +18,7 @@ use crate::host_network::{
 
 /// Opens the network namespace of a container.
 pub(crate) fn open_namespace(path: &Path) -> Result<Namespace, ApiError> {
-    Namespace::open(path).map_err(|error| match &error {
+    Namespace::open_checked(path).map_err(|error| match &error {
         error if error.is_not_found() => {
             ApiError::not_found(format!("network namespace {} not found", path.display()))
                 .with_help("specify a path such as /run/netns/NAME or /proc/PID/ns/net")

@@ -77,19 +77,23 @@ pub struct Namespace {
 impl Namespace {
     /// Opens the namespace behind a file like `/run/netns/NAME` or `/proc/PID/ns/net`.
     ///
-    /// Fails with [`Error::NotANamespace`] if the file is anything else, and with an error that
+    /// Fails with [`Error::NotANamespace`] if the file is no namespace, and with an error that
     /// [is not found](Error::is_not_found) if there is none.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
         let name = path.display().to_string();
-        let namespace = match Self::from_file(path, name.clone()) {
+        match Self::from_file(path, name.clone()) {
             Err(error @ Error::NotANamespace { .. }) => {
-                Self::from_file(&on_host(path), name).or(Err(error))?
+                Self::from_file(&on_host(path), name).or(Err(error))
             }
-            opened => opened?,
-        };
+            opened => opened,
+        }
+    }
+
+    /// The same for a path that a user has given, which may also lead to a namespace of another kind. That takes a thread.
+    pub fn open_checked(path: impl AsRef<Path>) -> Result<Self, Error> {
+        let namespace = Self::open(path)?;
         match namespace.run(|| ()) {
-            // A namespace of another kind, such as a mount namespace.
             Err(error) if error.errno() == Some(libc::EINVAL) => Err(Error::NotANamespace {
                 namespace: namespace.name,
             }),
@@ -293,7 +297,7 @@ mod tests {
             directory.path(),
             Path::new("/proc/self/ns/mnt"),
         ] {
-            let error = Namespace::open(path).unwrap_err();
+            let error = Namespace::open_checked(path).unwrap_err();
             assert!(matches!(error, Error::NotANamespace { .. }), "{error:?}");
             assert!(
                 error.to_string().starts_with(&path.display().to_string()),
