@@ -30,9 +30,6 @@ const INTERVALS: (Duration, Duration) = (Duration::from_millis(3), Duration::fro
 /// How long Docker is expected to take, and when it is a problem that it has not.
 const TIMES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_mins(1));
 
-/// How long it is expected to take if the namespace is there already. The container runs then, or Docker calls the driver again.
-const TIME_WITH_NAMESPACE: Duration = Duration::from_millis(200);
-
 /// How long a start waits for the DNS server's sockets in the container.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -84,10 +81,8 @@ pub(in crate::docker) async fn finish_before_start(agent: &Agent, id: &str) {
 /// Ends with success, or with the endpoint.
 async fn configure_one(agent: Arc<Agent>, one: Move) {
     let (began, problems, id) = (Instant::now(), &agent.problems, &one.endpoint);
-    let (mut expected, longest) = TIMES;
-    if one.namespace.exists() {
-        expected = TIME_WITH_NAMESPACE;
-    }
+    let (expected, longest) = TIMES;
+    let had_namespace = one.namespace.exists();
     while !is_missing(&agent, id) {
         let moved = if !one.namespace.exists() {
             Err(ApiError::not_found(
@@ -119,8 +114,14 @@ async fn configure_one(agent: Arc<Agent>, one: Move) {
                 [Problem::failed(&what, error).outage()],
             );
         }
-        let is_soon = began.elapsed() < expected;
-        let interval = if is_soon { INTERVALS.0 } else { INTERVALS.1 };
+        let interval = if had_namespace {
+            // The container runs already, or Docker calls the driver again before it does. So the checks may thin out.
+            (began.elapsed() / 4).clamp(INTERVALS.0, INTERVALS.1)
+        } else if began.elapsed() < expected {
+            INTERVALS.0
+        } else {
+            INTERVALS.1
+        };
         sleep(
             problems
                 .retry_delay(Kind::Container, id)
