@@ -7,15 +7,11 @@ use netlink_sys::{
     AsyncSocket as _, AsyncSocketExt as _, SocketAddr, TokioSocket, protocols::NETLINK_XFRM,
 };
 use nix::libc;
-use zeroize::Zeroizing;
 
 use super::{
     Error,
     netlink::{HEADER_LENGTH, decode_mapping},
 };
-
-/// Holds every notification of interest; longer ones are truncated.
-const DATAGRAM_LENGTH: usize = 32 << 10;
 
 /// Wakes up whenever any program changes states or policies.
 pub struct Monitor {
@@ -59,9 +55,8 @@ impl Monitor {
 
     /// Waits for the next change. Loses nothing if it is cancelled.
     pub async fn changed(&mut self) -> Result<(), Error> {
-        // Notifications contain keys too.
-        self.receive(&mut Zeroizing::new(vec![0; DATAGRAM_LENGTH]))
-            .await
+        // The kernel discards the rest of the notification, which may contain keys.
+        self.receive(&mut [0; HEADER_LENGTH]).await
     }
 
     async fn receive(&mut self, mut buffer: &mut [u8]) -> Result<(), Error> {
