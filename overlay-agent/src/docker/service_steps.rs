@@ -98,7 +98,6 @@ impl Wanted {
                 edits.push((format!("publish {published}"), edit));
             }
         }
-        // Managers of an earlier release prevent this, and nothing else should wait for their upgrade.
         if known.is_of_docker() && !known.labels.contains_key(ClusterService::ONLY_CHOSEN) {
             let edit = ServiceEdit {
                 add_labels: [(ClusterService::ONLY_CHOSEN.to_owned(), "true".to_owned())].into(),

@@ -45,7 +45,7 @@ const KEPT_FOR_A_NODE: usize = 2 * NODES_AT_ONCE;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Question {
-    /// The generation of commands that the node knows.
+    /// The generation of commands that the node knows. Only nodes with 0.7.0 ask that.
     Generation,
     /// The policy of its endpoint with this address.
     Subject(OverlayAddress),

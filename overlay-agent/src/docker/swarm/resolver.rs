@@ -1,6 +1,6 @@
 //! Finds the networks for which Docker's resolver can replace the agent's DNS server, because it has all their names.
 //!
-//! It lacks what was created without Docker. It also lacks the containers of a node whose dockerd was started with a release before
+//! It lacks what was created without Docker. It also lacks the containers of a node whose dockerd has run since before
 //! 0.6.0, because dockerd only asks for a driver's scope when it loads the plugin.
 
 use std::{

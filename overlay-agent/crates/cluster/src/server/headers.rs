@@ -39,9 +39,6 @@ pub const OLDEST_RELEASE: &str = "0.7.0";
 /// The [`COMMANDS`] of that release.
 pub(crate) const OLDEST_COMMANDS: u32 = 8;
 
-/// Generation 6 of [`COMMANDS`].
-pub const SEALING: u32 = 6;
-
 /// The longest version that is accepted.
 const MAX_VERSION: usize = 64;
 

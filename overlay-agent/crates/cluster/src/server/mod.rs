@@ -50,7 +50,7 @@ pub use counters::{Counter, Counters};
 pub(crate) use error::ErrorBody;
 pub use error::{ErrorKind, ServerError};
 pub(crate) use headers::OLDEST_COMMANDS;
-pub use headers::{AgentInfo, COMMANDS, OLDEST_RELEASE, SEALING};
+pub use headers::{AgentInfo, COMMANDS, OLDEST_RELEASE};
 pub use limits::Limits;
 pub use managers::{Caller, Changes, Joining, Managers, MemberStatus, Privilege};
 pub use path::Path;

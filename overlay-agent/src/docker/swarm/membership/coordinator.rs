@@ -24,7 +24,6 @@ use super::{
     pace::{Heard, Pace},
     plan::{Action, Nodes},
     record::{Admission, Autolock, Record},
-    rotate_token,
     rotation::Rotation,
     tokens,
 };
@@ -70,8 +69,6 @@ pub(super) struct Coordinator<'a> {
     pub(super) engine: &'a Engine,
     pub(super) access: &'a Access,
     pub(super) nodes: &'a Nodes,
-    /// Whether the record has a seal. Until then it shows the tokens anyway, and older workers need one.
-    pub(super) is_sealed: bool,
     pub(super) memory: &'a mut Memory,
     pub(super) problems: &'a mut Vec<Problem>,
 }
@@ -178,9 +175,8 @@ impl Coordinator<'_> {
     async fn invite(&mut self) -> Result<bool, Failure> {
         let guests = self.guests();
         let mut admission = admission(self.access, Role::Worker)?;
-        if self.is_sealed {
-            admission.token = tokens(self.access)?.worker.digest().to_string();
-        }
+        // Every reader of Docker's API sees an invitation.
+        admission.token = tokens(self.access)?.worker.digest().to_string();
         let Some(network) = self.engine.network(INVITATIONS).await? else {
             self.memory.inviting = None;
             let Some(driver) = guests.iter().find_map(|node| node.plugin.clone()) else {
@@ -215,9 +211,6 @@ impl Coordinator<'_> {
             return Ok(true);
         }
         self.let_in(BTreeSet::new()).await?;
-        if is_valid && !self.is_sealed {
-            rotate_token(self.access, Role::Worker).await?;
-        }
         for service in &services {
             self.engine.remove_service(&service.id).await?;
         }

@@ -280,14 +280,6 @@ impl Membership<'_> {
         if view.members.get(&this).and_then(|own| own.docker_node()) != Some(&host.docker.id) {
             access.link(this, &host.docker.id).await?;
         }
-        if store.seal == Seal::Absent
-            && let Some(nodes) = self.nodes(engine, access).await?
-        {
-            match rotation::obstacle_to_seal(access, &nodes).await {
-                Some(problem) => self.problems.push(problem),
-                None => store.seal = Seal::Due,
-            }
-        }
         store
             .publish((access, &manager), docker, &mut self.managing.published)
             .await?;
@@ -322,7 +314,6 @@ impl Membership<'_> {
             engine,
             access,
             nodes: &nodes,
-            is_sealed: store.seal != Seal::Absent,
             memory: &mut self.managing.coordinator,
             problems: &mut self.problems,
         };

@@ -292,10 +292,9 @@ impl Membership<'_> {
         admission: &Admission,
         host: Host,
     ) -> Result<Option<pki::Fingerprint>, ApiError> {
-        let Ok(root) = admission.token.parse() else {
-            // It is a whole token.
-            return self.join(admission, host).await.map(|()| None);
-        };
+        let root = admission.root().ok_or_else(|| {
+            ApiError::bad_request("the invitation does not name the cluster's root certificate")
+        })?;
         let is_new = self.secret.is_none();
         let (secret, chosen) = *self
             .secret

@@ -69,15 +69,6 @@ impl Nodes {
         managers.map(|ours| ours.member.id).min()
     }
 
-    /// The nodes that may need the record or an invitation: all but workers that are down in both swarms.
-    pub(super) fn readers(&self) -> impl Iterator<Item = &Ours> {
-        self.ours.iter().filter(|Ours { member, is_ready }| {
-            *is_ready
-                || member.role == Role::Manager
-                || self.followed(member.id).is_some_and(|it| it.is_ready)
-        })
-    }
-
     /// What to change, promotions first. The swarm follows Docker's since `since`, seconds since 1970 like `now`.
     pub(super) fn actions(&self, since: u64, now: u64) -> Vec<(&Member, Action)> {
         let mut candidates = self.dockers.iter().filter(|node| node.plugin.is_some());

@@ -37,7 +37,7 @@ pub(super) type Pairs = BTreeMap<String, String>;
 pub(super) struct Admission {
     /// The swarm's identifier.
     pub(super) swarm: String,
-    /// A join token. An invitation has only the digest of the root certificate here, unless the record has no seal yet.
+    /// A join token. An invitation has only the digest of the root certificate here.
     pub(super) token: String,
     pub(super) managers: Vec<SocketAddr>,
 }

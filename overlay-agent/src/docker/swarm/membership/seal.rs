@@ -12,14 +12,11 @@ use super::record::{DIGEST, FOLLOWED, Pairs, STATE, TOKEN};
 /// Followed by the ID of a node of Docker's.
 const SPARE: &str = "overlay.key.";
 
-/// These share the label of the token. 0.3.0 keeps that when it notes a doubt; and as it finds no digest, it replaces the copy
-/// along with the token.
+/// These are sealed together, into the label of the token.
 const WITH_TOKEN: [&str; 3] = [TOKEN, DIGEST, FOLLOWED];
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Seal {
-    /// A release before 0.4.0 has written the record, and may still need it.
-    Absent,
     /// The record must be sealed anew: for Docker's present token, or with this manager's spare.
     Due,
     Current,
@@ -44,7 +41,8 @@ impl Keys {
         let mut labels = stored.clone();
         let token = match stored.get(TOKEN) {
             None => return (labels, Seal::Current),
-            Some(token) if token.starts_with("SWMTKN-") => return (labels, Seal::Absent),
+            // Releases before 0.4.0 stored it in cleartext.
+            Some(token) if token.starts_with("SWMTKN-") => return (labels, Seal::Due),
             Some(token) => token,
         };
         let spare = self.spare(stored);
@@ -68,7 +66,7 @@ impl Keys {
 
     /// What replaces the `stored` labels, which have this seal. `None` if the cipher fails.
     pub(super) fn close(&self, mut labels: Pairs, stored: &Pairs, seal: Seal) -> Option<Pairs> {
-        if seal == Seal::Absent || !labels.contains_key(TOKEN) {
+        if !labels.contains_key(TOKEN) {
             return Some(labels);
         }
         let spares = stored.iter().filter(|(name, _)| {
@@ -149,11 +147,10 @@ mod tests {
     }
 
     #[test]
-    fn the_record_of_132201e9_is_read_and_stays_readable_for_that_release() {
-        assert_eq!(
-            rewritten(&keys("a", "first"), &former(), Seal::Absent),
-            former()
-        );
+    fn the_record_of_132201e9_is_read_and_then_sealed() {
+        let stored = rewritten(&keys("a", "first"), &former(), Seal::Due);
+        assert!(!stored[TOKEN].contains("SWMTKN-") && stored[STATE] != former()[STATE]);
+        rewritten(&keys("a", "first"), &stored, Seal::Current);
 
         let record = Record::read(&former());
         let copy = Backup::from_text(record.copy.as_ref().unwrap()).unwrap();

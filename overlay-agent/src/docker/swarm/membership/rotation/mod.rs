@@ -7,7 +7,6 @@ use std::time::Duration;
 use overlay_api::{ApiError, refusals};
 use overlay_cluster::{
     manager::Manager,
-    server::SEALING,
     state::{Change, Secret},
 };
 use tokio::time::Instant;
@@ -20,10 +19,7 @@ use super::{
     record::{Autolock, Record},
     rotate_token,
 };
-use crate::{
-    member::{Access, questions::Question},
-    problems::Problem,
-};
+use crate::{member::Access, problems::Problem};
 
 /// How long nodes get to learn a key, and to agree on the xfrm states that follow from it.
 const KEY_TIME: Duration = Duration::from_secs(30);
@@ -91,26 +87,6 @@ async fn replace(access: &Access, manager: &Manager, step: Replace) -> Result<()
         Replace::OldestKey => Change::RotateKeys { secret },
     };
     access.managers.change(change).await.map(drop)
-}
-
-/// Why a record without a seal cannot get one yet.
-pub(super) async fn obstacle_to_seal(access: &Access, nodes: &Nodes) -> Option<Problem> {
-    for ours in nodes
-        .readers()
-        .filter(|it| it.member.id != access.local.node)
-    {
-        let asked = access.questions.ask(ours.member.id, Question::Generation);
-        if !ours.is_ready || asked.await < Some(SEALING) {
-            let name = &ours.member.hostname;
-            return Some(Problem::new(
-                format!(
-                    "readers of Docker's API can see this cluster's secrets, because node {name} does not respond or runs a version before 0.4.0"
-                ),
-                "upgrade and start overlay on all nodes, or remove them with `docker node rm`",
-            ));
-        }
-    }
-    None
 }
 
 /// While secrets are being replaced.
