@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use nix::net::if_::if_indextoname;
+use crate::host_network::name_of;
 use overlay_api::{advice::check_log, types::Check};
 use overlay_datapath::{
     bpf::AttachMode,
@@ -104,8 +104,8 @@ fn bypassed(shared: &Shared, expected: &Expected) -> Result<Vec<String>, Error> 
         } else {
             None
         };
-        if let (Some(what), Ok(name)) = (what, if_indextoname(ifindex)) {
-            bypassed.push(format!("{what} of {}", name.to_string_lossy()));
+        if let (Some(what), Some(name)) = (what, name_of(ifindex)) {
+            bypassed.push(format!("{what} of {name}"));
         }
     }
     Ok(bypassed)

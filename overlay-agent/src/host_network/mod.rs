@@ -429,12 +429,16 @@ fn is_host_end(link: &Link) -> bool {
     matches!(link.kind.as_deref(), Some("veth" | "netkit")) && is_end(&link.name, HOST_PREFIX)
 }
 
-/// The name of one of the host's interfaces, or its index if it is gone.
+/// The name of one of the host's interfaces, unless it is gone.
+pub(crate) fn name_of(ifindex: u32) -> Option<String> {
+    // nix 0.31 misses the error, and returns an empty name.
+    let name = if_indextoname(ifindex).ok().filter(|it| !it.is_empty())?;
+    Some(name.to_string_lossy().into_owned())
+}
+
+/// The same, or its index if it is gone.
 pub(crate) fn interface_name(ifindex: u32) -> String {
-    if_indextoname(ifindex).map_or_else(
-        |_gone| ifindex.to_string(),
-        |name| name.to_string_lossy().into_owned(),
-    )
+    name_of(ifindex).unwrap_or_else(|| ifindex.to_string())
 }
 
 /// Whether this is the name of an interface that an agent creates.

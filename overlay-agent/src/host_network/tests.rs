@@ -343,3 +343,9 @@ fn devices_of_others_are_left_alone() {
         Err(TunnelError::OtherAgent { .. })
     ));
 }
+
+#[test]
+fn an_interface_that_is_gone_has_no_name() {
+    assert_eq!(super::name_of(1).as_deref(), Some("lo"));
+    assert_eq!(super::name_of(u32::MAX), None);
+}

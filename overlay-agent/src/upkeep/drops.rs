@@ -4,7 +4,7 @@
 
 use std::{io, sync::Arc};
 
-use nix::net::if_::if_indextoname;
+use crate::host_network::name_of;
 use overlay_api::types::Event;
 use overlay_datapath::bpf::{DropEvent, DropEvents};
 use overlay_model::{OverlayAddress, Vni};
@@ -31,9 +31,7 @@ pub(super) async fn report(
 }
 
 fn api_event(drop: &DropEvent, shared: &Shared) -> Event {
-    let name = if_indextoname(drop.ifindex)
-        .ok()
-        .and_then(|name| name.into_string().ok());
+    let name = name_of(drop.ifindex);
     let endpoint = shared
         .directory()
         .by_ifindex(drop.ifindex)

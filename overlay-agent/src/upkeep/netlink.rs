@@ -8,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-use nix::net::if_::if_indextoname;
 use overlay_datapath::bpf;
 use overlay_kernel::{
     netlink::{Change, Error, Watcher},
@@ -23,6 +22,7 @@ use tracing::{debug, warn};
 
 use super::container_links::ContainerLinks;
 use crate::{
+    host_network::name_of,
     owner::{Command, Suspects},
     shared::Shared,
 };
@@ -176,10 +176,6 @@ fn removal(change: &Change, shared: &Shared) -> Option<Command> {
     };
     let is_endpoint = shared.directory().by_ifindex(ifindex).is_some();
     is_endpoint.then_some(Command::LinkGone(ifindex))
-}
-
-fn name_of(ifindex: u32) -> Option<String> {
-    Some(if_indextoname(ifindex).ok()?.to_string_lossy().into_owned())
 }
 
 fn leads_to_nodes(ifindex: u32, shared: &Shared) -> bool {

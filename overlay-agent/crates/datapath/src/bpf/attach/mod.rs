@@ -22,9 +22,10 @@ fn attach_type(direction: Direction) -> TcAttachType {
 
 /// The name by which aya finds a device.
 fn name_of(ifindex: u32) -> Result<String, Error> {
-    let name = if_indextoname(ifindex).map_err(|_gone| Error::NoDevice { ifindex })?;
-    name.into_string()
-        .map_err(|_not_utf8| Error::NoDevice { ifindex })
+    // nix 0.31 returns an empty name for a device that is gone.
+    let name = if_indextoname(ifindex).ok().filter(|it| !it.is_empty());
+    name.and_then(|name| name.into_string().ok())
+        .ok_or(Error::NoDevice { ifindex })
 }
 
 /// Why a program was not attached.
