@@ -84,3 +84,13 @@ pub(crate) fn desired() -> Desired {
         )],
     }
 }
+
+/// A copy of a data directory in `tests`, because opening one adds to it.
+pub(crate) fn copy_of(fixture: &str) -> tempfile::TempDir {
+    let copy = tempfile::tempdir().unwrap();
+    let original = format!("{}/tests/{fixture}/.", env!("CARGO_MANIFEST_DIR"));
+    let mut cp = std::process::Command::new("cp");
+    cp.args(["-R", &original]).arg(copy.path());
+    assert!(cp.status().unwrap().success());
+    copy
+}

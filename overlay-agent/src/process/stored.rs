@@ -47,20 +47,10 @@ fn with_cookie(endpoint: Attachment) -> Option<Attachment> {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, process::Command};
-
-    use tempfile::TempDir;
+    use std::fs;
 
     use super::*;
-
-    fn copy_of(fixture: &str) -> TempDir {
-        let copy = tempfile::tempdir().unwrap();
-        let original = format!("{}/tests/{fixture}/.", env!("CARGO_MANIFEST_DIR"));
-        let mut cp = Command::new("cp");
-        cp.args(["-R", &original]).arg(copy.path());
-        assert!(cp.status().unwrap().success());
-        copy
-    }
+    use crate::testing::copy_of;
 
     #[test]
     fn every_release_keeps_its_endpoints_and_its_addresses() {

@@ -22,7 +22,10 @@ fn nothing_that_is_written_is_ignored_in_silence() {
     let scene = Scene::boot(&NAMES[..=A]);
     scene.0.form_docker_swarm().expect("Docker Swarm");
     let installation = scene.sh(A, "apt-get install --yes /share/overlay.deb 2>&1");
-    assert!(installation.contains(" 0 failed"), "{installation}");
+    let next = "overlay: next, run 'overlay setup' on every node of Docker Swarm.";
+    assert_eq!(installation.trim_end().lines().last(), Some(next));
+    let report = said(&scene, "overlay doctor");
+    assert!(report.contains(" 0 failed"), "{report}");
     scene.install();
 
     before_the_first_network(&scene);

@@ -12,7 +12,8 @@ const OURS: &str =
 fn it_names_the_port_that_it_lacks_and_a_purge_leaves_docker_no_network() {
     let scene = Scene::boot(&NAMES[..=B]);
     scene.0.form_docker_swarm().expect("Docker Swarm");
-    let advice = scene.sh(B, "apt-get install --yes /share/overlay.deb 2>&1");
+    scene.sh(B, "apt-get install --yes /share/overlay.deb");
+    let advice = scene.sh(B, "overlay doctor 2>&1 || true");
     assert!(
         advice.contains("its tasks cannot use this driver yet")
             && !advice.contains("can use the networks"),

@@ -274,6 +274,7 @@ pub(crate) enum RecordError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::copy_of;
 
     fn endpoint() -> EndpointRecord {
         EndpointRecord {
@@ -303,12 +304,11 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "needs root"]
     fn the_records_of_880d4438_are_read() {
-        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-880d4438");
+        let copy = copy_of("format-1-880d4438");
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
 
-        let records = Records::open(&data).unwrap();
+        let records = Records::open(copy.path()).unwrap();
 
         let blue = records.networks.get(&"a".repeat(64)).unwrap();
         assert_eq!(blue.network.as_deref(), Some("blue"));
@@ -343,19 +343,19 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "needs root"]
     fn the_records_since_0ec6b298_are_read() {
         for directory in [
-            "tests/format-1-0ec6b298",
-            "tests/format-1-132201e9",
-            "tests/format-1-04bf3d4a",
-            "tests/format-1-32a1cb62",
-            "tests/format-1-a55b46cd",
-            "tests/format-1-bf5fd903",
+            "format-1-0ec6b298",
+            "format-1-132201e9",
+            "format-1-04bf3d4a",
+            "format-1-32a1cb62",
+            "format-1-a55b46cd",
+            "format-1-bf5fd903",
         ] {
-            let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
+            let copy = copy_of(directory);
+            let data = copy.path();
 
-            let records = Records::open(&data).unwrap();
+            let records = Records::open(data).unwrap();
 
             let (_, network) = records.networks.all().pop_first().unwrap();
             assert_eq!(network.network.as_deref(), Some("shop_back"));
@@ -371,15 +371,16 @@ mod tests {
     #[test]
     fn the_endpoints_since_132201e9_keep_their_rules() {
         for directory in [
-            "tests/format-1-132201e9",
-            "tests/format-1-04bf3d4a",
-            "tests/format-1-32a1cb62",
-            "tests/format-1-a55b46cd",
-            "tests/format-1-bf5fd903",
+            "format-1-132201e9",
+            "format-1-04bf3d4a",
+            "format-1-32a1cb62",
+            "format-1-a55b46cd",
+            "format-1-bf5fd903",
         ] {
-            let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
+            let copy = copy_of(directory);
+            let data = copy.path();
 
-            let found = crate::owner::Store::open(&data, &data)
+            let found = crate::owner::Store::open(data, data)
                 .unwrap()
                 .load()
                 .unwrap();
@@ -393,10 +394,11 @@ mod tests {
 
     #[test]
     fn the_tasks_since_a55b46cd_keep_dockers_gateway() {
-        for directory in ["tests/format-1-a55b46cd", "tests/format-1-bf5fd903"] {
-            let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
+        for directory in ["format-1-a55b46cd", "format-1-bf5fd903"] {
+            let copy = copy_of(directory);
+            let data = copy.path();
 
-            let found = crate::owner::Store::open(&data, &data)
+            let found = crate::owner::Store::open(data, data)
                 .unwrap()
                 .load()
                 .unwrap();
