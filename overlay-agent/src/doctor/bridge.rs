@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use crate::host_network::name_of;
 use overlay_api::{advice::check_log, types::Check};
 use overlay_datapath::{
     bpf::AttachMode,
@@ -12,7 +11,7 @@ use overlay_kernel::netlink::{Direction, Error, Socket};
 use overlay_model::{count, switch::MAX_GROUPS};
 
 use super::{chain, some_of, warn};
-use crate::shared::Shared;
+use crate::{host_network::name_of, shared::Shared};
 
 pub(crate) const SOURCE_CHECK_ADVICE: &str =
     "routers and containers with floating addresses need source-check=off";

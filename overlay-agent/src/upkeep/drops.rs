@@ -4,14 +4,13 @@
 
 use std::{io, sync::Arc};
 
-use crate::host_network::name_of;
 use overlay_api::types::Event;
 use overlay_datapath::bpf::{DropEvent, DropEvents};
 use overlay_model::{OverlayAddress, Vni};
 use tokio::sync::broadcast;
 use tracing::debug;
 
-use crate::shared::Shared;
+use crate::{host_network::name_of, shared::Shared};
 
 /// The number of events buffered for a slow subscriber.
 pub(crate) const BACKLOG: usize = 4096;

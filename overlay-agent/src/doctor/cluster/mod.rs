@@ -8,7 +8,6 @@ pub(super) mod survey;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::agents::is_unsupported;
 use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
@@ -22,6 +21,8 @@ use overlay_api::{
 use overlay_cluster::{consensus::Participant, pki::Validity, server::DuplicateNode};
 use overlay_model::{NodeId, Role};
 pub(super) use own::certificate;
+
+pub(crate) use self::agents::is_unsupported;
 
 /// A snapshot of one node's view of the cluster.
 #[derive(Clone, Debug)]
