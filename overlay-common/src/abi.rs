@@ -130,12 +130,8 @@ pub mod map {
     pub const FLOW_USE: &str = "FLOW_USE";
     /// Index 0 → `Pending` per CPU: what these counters lack.
     pub const FLOW_PENDING: &str = "FLOW_PENDING";
-    /// Up to 0.2.0, the flows without a reply.
-    pub const FLOW_NEW: &str = "FLOW_NEW";
     /// The `FLOW` of the earlier programs while these are replaced, otherwise an empty map. Not pinned under this name.
     pub const EARLIER_FLOW: &str = "EARLIER_FLOW";
-    /// Their `FLOW_NEW`.
-    pub const EARLIER_NEW: &str = "EARLIER_NEW";
     /// `FragmentKey` → `Fragment`.
     pub const FRAGMENT: &str = "FRAGMENT";
     /// `Address` → `EndpointKey`: the container of each transit address.
@@ -211,8 +207,6 @@ pub mod map {
     pub const RULE_PORTS: &str = "RULE_PORTS";
     /// `epoch_slot` → `u32`.
     pub const RULE_EPOCH: &str = "RULE_EPOCH";
-    /// In 0.2.0, `SessionKey` → `Session`: the connections of endpoints with a policy.
-    pub const SESSIONS: [&str; 2] = ["SESSION", "SESSION_NEW"];
     /// `LogKey` → `LogEntry`: the connections of endpoints with a policy, summed up.
     pub const FLOW_LOG: &str = "FLOW_LOG";
     /// Index 0 → `u32` per CPU: 1 if a policy or the host's firewall has let the copy of the present packet pass.

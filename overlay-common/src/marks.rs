@@ -20,11 +20,7 @@ pub const MARK_NO_ROOM: u32 = 0x6f7c;
 /// The mark of a peer's packet whose sender is not the [holder](crate::holder) that this node knows for its IP source.
 pub const MARK_OTHER_HOLDER: u32 = 0x6f7d;
 
-/// The priority (`skb->priority`) of clients' packets that the programs leave to the host. A downgrade replaces the rules before
-/// the programs, and those of earlier releases send such packets back.
-pub const CLIENT_PRIORITY: u32 = 0x6f76_0000;
-
-/// The priorities of a client's packet that the host has translated to a transit address. Its mark is the task's key into `BACKEND`.
+/// The priorities (`skb->priority`) of a client's packet that the host has translated to a transit address. Its mark is the task's key into `BACKEND`.
 pub mod forwarded {
     /// All have these bits.
     pub const CLIENT: u32 = 0x6f77_0010;

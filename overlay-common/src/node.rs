@@ -11,14 +11,13 @@ shared! {
         /// The far end of the gateway's veth pair, which gets the clients that the host has forwarded; 0 if
         /// there is no gateway.
         pub gateway_far: u32,
-        /// The IPv4 front address, if `has_front` is set. Agents up to 0.4.0 write a number here that no program reads.
+        /// The IPv4 front address, if `has_front` is set.
         pub front_ipv4: [u8; 4],
         /// VNI of the `ingress` network, in which nodes forward packets of published ports; 0: none.
         pub ingress_vni: u32,
         /// Ethernet address of the gateway's near end.
         pub gateway_mac: Mac,
-        /// For IPv4 and for IPv6: 1 if the host has bans, else 0. Only the programs of 0.3.0 read it, during an upgrade.
-        pub has_bans: [u8; 2],
+        pub _reserved: [u8; 2],
         /// The device into which containers' DNS queries are redirected: the host end of the pair to the DNS server's
         /// namespace; 0 if the server listens in the host's namespace only.
         pub dns_ifindex: u32,
@@ -103,6 +102,5 @@ pub const ENGINE_DNS: [u8; 4] = [127, 0, 0, 11];
 pub const LOOPBACK_DNS_PORT: u16 = 47_053;
 
 /// Where the agent listens if [`LOOPBACK_DNS_PORT`] is taken: Docker's resolver draws its own from the ephemeral ports.
-/// This one is below them, and no service has it. It is not the first choice, because 0.4.0 does not know it, and the
-/// sockets outlive upgrades and downgrades.
+/// This one is below them, and no service has it. It is not the first choice, because the manual names the other one.
 pub const FALLBACK_DNS_PORT: u16 = 253;

@@ -57,29 +57,6 @@ shared! {
         pub port: [u8; 2],
     }
 
-    /// Key of the maps `SESSION` and `SESSION_NEW` of 0.2.0, which an upgrade reads.
-    pub struct SessionKey [48] {
-        pub own: Address,
-        pub peer: Address,
-        /// The host end.
-        pub ifindex: u32,
-        /// Network byte order, or an ICMP identifier.
-        pub own_port: [u8; 2],
-        /// The same.
-        pub peer_port: [u8; 2],
-        /// IP protocol number; larger for the fragments of a packet.
-        pub protocol: u64,
-    }
-
-    /// Their value.
-    pub struct Session [12] {
-        pub _epoch: u32,
-        /// Second of its last packet, `CLOCK_MONOTONIC`.
-        pub seen: u32,
-        /// The first three `SESSION_` flags, 8 if both sides have sent, and 16 if one has ended it.
-        pub flags: u32,
-    }
-
     /// Key of `FLOW_LOG`.
     pub struct LogKey [48] {
         /// The endpoint's name, or 0 if `own` is unknown.

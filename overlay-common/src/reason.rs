@@ -63,7 +63,7 @@ reasons! {
     NoNeighbour = 16, "no-neighbour", "a container tried to resolve an address that no endpoint in the network has";
     /// A message that every kernel sends to its link, and that needs no answer: a check or an announcement of its own address,
     /// a router solicitation, a membership report. Nothing is lost, so it counts as [`Consumed`](crate::walk::Walk::Consumed).
-    Housekeeping = 17, "own-address-check", "a container ran duplicate address detection for its own address; only releases before 0.5.0 count that as a drop";
+    Housekeeping = 17, "own-address-check", "a container ran duplicate address detection for its own address; that does not count as a drop";
     /// An ARP packet that is not a request.
     ArpIgnored = 18, "arp-ignored", "an ARP reply or announcement, which the data plane ignores";
     /// A neighbour-discovery message that is not a solicitation.
@@ -92,7 +92,7 @@ reasons! {
     Untranslatable = 44, "untranslatable", "packets to services must not have IPv6 extension headers other than the fragment header";
     /// A new connection needs an entry, and its quota is used up.
     TableFull = 45, "table-full",
-        "a new connection was refused because the table of connections is nearly full; `overlay status` shows who uses \
+        "a new connection was refused because the table of connections is nearly full; `overlay status --all` shows who uses \
          it, and datapath.limits.flows sets its size";
     /// The network is internal or the container has Docker's gateway, and the destination is outside of the network.
     Internal = 50, "internal", "the network was created with --internal: it has no outside access and cannot be reached from the host; \

@@ -187,7 +187,7 @@ impl Fixture {
             front_ipv4: [0; 4],
             ingress_vni: 0,
             gateway_mac: GATEWAY_NEAR_MAC,
-            has_bans: [0; 2],
+            _reserved: [0; 2],
             dns_ifindex: 0,
             direct: [0; 2],
             xdp_redirect: 0,

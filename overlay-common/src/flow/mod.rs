@@ -47,7 +47,7 @@ shared! {
         /// The [`progress`] of this direction in the lower four bits, and that of the other in the upper four unless it
         /// has an entry.
         pub state: u8,
-        /// `FLOW_` flags. 0.3.0 leaves any value in the upper four bits.
+        /// `FLOW_` flags.
         pub flags: u8,
         /// The client's port after NAT, in network byte order; 0 if it stays.
         pub client_port: [u8; 2],
@@ -129,13 +129,8 @@ pub const FLOW_THROUGH_ENTRY_NODE: u8 = 2;
 /// [`Flow::flags`]: both directions of a client's connection pass this host's netfilter.
 pub const FLOW_THROUGH_HOST: u8 = 4;
 
-/// [`Flow::flags`]: a connection to the outside that 0.3.0 has left. Its keys are those of connection tracking, in the scope
-/// of the host: the [`FLOW_REVERSE`] one has the transit address as its source.
-pub const FLOW_OUTSIDE: u8 = 8;
-
 /// [`Flow::flags`]: the entry node has named a task that is gone, and this node has given the TCP connection to another one.
-/// Its replies pass the entry node, which must learn of that. 0.3.0 may have left the upper bit in any entry, so both bits must be
-/// set, and the entry node only believes a SYN-ACK.
+/// Its replies pass the entry node, which must learn of that. It only believes a SYN-ACK.
 pub const FLOW_REASSIGNED: u8 = 0x10 | FLOW_THROUGH_ENTRY_NODE;
 
 impl Flow {
@@ -179,11 +174,6 @@ impl Flow {
         self.backend != 0
             && u16::from_ne_bytes(self.client_port) == 0
             && self.client_address.is_unspecified()
-    }
-
-    #[inline(always)]
-    pub const fn is_legacy_masquerade(&self) -> bool {
-        self.flags & FLOW_OUTSIDE != 0
     }
 
     #[inline(always)]

@@ -3,8 +3,6 @@
 /// Nothing was sent, or one packet that begins nothing. 0 means the same.
 pub const SILENT: u8 = 1;
 pub const OPEN: u8 = 2;
-/// Written by 0.2.0 and earlier: one of the two sides has ended it.
-pub const CLOSING: u8 = 3;
 /// Only a SYN was sent, or datagrams for less than [`LASTING`].
 pub const STARTED: u8 = 4;
 pub const FINISHED: u8 = 5;
@@ -50,8 +48,6 @@ pub const fn advance(progress: u8, protocol: u8, flags: u8, age: u32) -> u8 {
         STARTED
     } else if flags & FIN != 0 || progress == FINISHED {
         FINISHED
-    } else if progress == CLOSING {
-        CLOSING
     } else {
         // Also after a reset, which then was not the sender's own.
         OPEN
@@ -79,7 +75,7 @@ pub const fn conn_state(one: u8, other: u8) -> ConnState {
     // A set of both, so that their order makes no branches.
     let both = 1_u32 << (one & 0xf) | 1 << (other & 0xf);
     let is_unanswered_end = both & 1 << FINISHED != 0 && both & (1 << OPEN | 1 << STARTED) == 0;
-    if both & (1 << RESET | 1 << CLOSING) != 0 || is_unanswered_end {
+    if both & 1 << RESET != 0 || is_unanswered_end {
         ConnState::Ended
     } else if both & 1 << FINISHED != 0 {
         ConnState::HalfClosed
@@ -161,12 +157,7 @@ mod tests {
         ] {
             assert!(!is_over(own, other), "{own} {other}");
         }
-        for (own, other) in [
-            (FINISHED, FINISHED),
-            (OPEN, RESET),
-            (CLOSING, 0),
-            (OPEN, SILENT),
-        ] {
+        for (own, other) in [(FINISHED, FINISHED), (OPEN, RESET), (OPEN, SILENT)] {
             assert!(is_over(own, other), "{own} {other}");
         }
     }

@@ -1,7 +1,7 @@
 //! The table of connections, its queue and its counters.
 //!
 //! An agent that makes another table replaces the programs one hook after the other. Until the last one is replaced, the
-//! new programs also read the earlier tables, and write new flows to both. So a flow may pass programs of both kinds.
+//! new programs also read the earlier table, and write new flows to both. So a flow may pass programs of both kinds.
 
 use core::ptr::NonNull;
 
@@ -9,7 +9,7 @@ use aya_ebpf::{
     bindings::BPF_F_NO_PREALLOC,
     helpers::generated::{bpf_get_smp_processor_id, bpf_ktime_get_coarse_ns},
     macros::map,
-    maps::{Array, HashMap, LruHashMap, PerCpuArray},
+    maps::{Array, HashMap, PerCpuArray},
 };
 use overlay_common::flow::{
     Flow, FlowKey,
@@ -41,9 +41,6 @@ static FLOW_PENDING: PerCpuArray<Pending> = PerCpuArray::pinned(1, 0);
 
 #[map]
 static EARLIER_FLOW: HashMap<FlowKey, Flow> = HashMap::with_max_entries(1, BPF_F_NO_PREALLOC);
-
-#[map]
-static EARLIER_NEW: LruHashMap<FlowKey, Flow> = LruHashMap::with_max_entries(1, 0);
 
 const NANOSECONDS: u64 = 1_000_000_000;
 
@@ -107,9 +104,7 @@ pub(crate) fn lookup(key: &FlowKey) -> Option<FlowEntry> {
     let mut flow = FLOW.get_ptr_mut(key);
     if earlier_flows() != 0 && flow.is_none() {
         // It stays in its table until the agent copies it.
-        flow = EARLIER_FLOW
-            .get_ptr_mut(key)
-            .or_else(|| EARLIER_NEW.get_ptr_mut(key));
+        flow = EARLIER_FLOW.get_ptr_mut(key);
     }
     NonNull::new(flow?).map(FlowEntry)
 }
@@ -141,7 +136,6 @@ fn erase(key: &FlowKey) -> i32 {
     let was_there = FLOW.remove(key).is_ok();
     if earlier_flows() != 0 {
         ignore(EARLIER_FLOW.remove(key));
-        ignore(EARLIER_NEW.remove(key));
     }
     cache::invalidate_flow(key);
     was_there.into()

@@ -247,12 +247,6 @@ impl Skb {
         unsafe { (*self.0).mark = mark };
     }
 
-    #[inline(always)]
-    pub(crate) fn set_priority(&mut self, priority: u32) {
-        // SAFETY: the kernel passes a valid context, of which programs may write this field.
-        unsafe { (*self.0).priority = priority };
-    }
-
     /// A number that stays with the packet and its copies (`tc_index`). No route or firewall rule looks at it.
     #[inline(always)]
     pub(crate) fn tc_index(&self) -> u16 {

@@ -4,7 +4,7 @@ mod find;
 mod learn;
 mod replay;
 
-use overlay_common::{marks::CLIENT_PRIORITY, reason::Reason};
+use overlay_common::reason::Reason;
 use overlay_ebpf::{
     decision::{
         cache::{self, Generation, Hints, ParsedHeaders, Scope},
@@ -79,7 +79,7 @@ pub(super) fn classify_at_container(frame: &TcFrame) -> PacketClass {
 
 /// Every packet that the host receives passes here, so this does no lookup in a hash table.
 #[inline(always)]
-pub(super) fn classify_at_underlay(frame: &mut TcFrame) -> PacketClass {
+pub(super) fn classify_at_underlay(frame: &TcFrame) -> PacketClass {
     if frame.0.has_mark_or_vlan() {
         // The mark of a decrypted packet names a peer, which is a part of the cache's key.
         return if frame.0.is_decrypted() && !frame.0.is_for_another_host() {
@@ -95,24 +95,19 @@ pub(super) fn classify_at_underlay(frame: &mut TcFrame) -> PacketClass {
             PacketClass::Uncacheable
         };
     }
-    // The inner `None` is a client's packet that the host will forward.
     let class = cache::peek_ports(frame, |source, protocol, ports| {
         if protocol == PROTOCOL_UDP && ports.destination.get() == config::port() {
-            Some(PacketClass::Vxlan)
-        } else if protocol == PROTOCOL_TCP && direct::subnet_of(frame).is_some() {
-            Some(PacketClass::Plain)
-        } else if map::service::may_be_published(ports.destination.to_bytes()) {
-            (!host::forwards_all(frame.0.ifindex(), &source)).then_some(PacketClass::Plain)
+            PacketClass::Vxlan
+        } else if protocol == PROTOCOL_TCP && direct::subnet_of(frame).is_some()
+            || map::service::may_be_published(ports.destination.to_bytes())
+                && !host::forwards_all(frame.0.ifindex(), &source)
+        {
+            PacketClass::Plain
         } else {
-            Some(PacketClass::ForHost)
+            PacketClass::ForHost
         }
     });
-    class
-        .unwrap_or(Some(PacketClass::Uncacheable))
-        .unwrap_or_else(|| {
-            frame.0.set_priority(CLIENT_PRIORITY);
-            PacketClass::ForHost
-        })
+    class.unwrap_or(PacketClass::Uncacheable)
 }
 
 /// Replays the entry of a packet. Without one, runs `full_path`, which sets the verdict, and makes an entry of what it does.

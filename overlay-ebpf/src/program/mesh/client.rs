@@ -3,7 +3,6 @@
 
 use overlay_common::{
     flow::{FLOW_FORWARD, SCOPE_HOST},
-    marks::CLIENT_PRIORITY,
     reason::Reason,
     service::Port,
 };
@@ -65,7 +64,6 @@ pub(super) fn classify(
         && (!host::takes_direct_path(frame.0.ifindex(), port, parsed)
             || reassembly::join(frame, parsed))
     {
-        frame.0.set_priority(CLIENT_PRIORITY);
         return Ok(Next::NotOurs);
     }
     if is_reassembled && parsed.ip.is_v4
@@ -120,7 +118,6 @@ pub(super) fn lookup_quoted(
     };
     let flow = entry.flow();
     if flow.kind != FLOW_FORWARD
-        || flow.is_legacy_masquerade()
         || flow.is_through_host() && !origin.is_through_host
         || !is_same(&error.key.destination, &key.destination)
     {

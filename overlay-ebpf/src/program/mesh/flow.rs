@@ -31,8 +31,7 @@ pub(in crate::program) fn is_current(
     frontend: &Frontend,
 ) -> bool {
     let flow = entry.flow();
-    if flow.is_legacy_masquerade()
-        || flow.kind != FLOW_FORWARD
+    if flow.kind != FLOW_FORWARD
         || flow.service != frontend.service && parsed.may_open()
         || nat::is_superseded(entry, parsed, frontend)
     {

@@ -8,7 +8,7 @@ use core::num::NonZeroU16;
 
 use overlay_common::{
     address::Address,
-    flow::{FLOW_OUTSIDE, FLOW_REVERSE, FLOW_THROUGH_HOST, SCOPE_HOST},
+    flow::{FLOW_REVERSE, FLOW_THROUGH_HOST, SCOPE_HOST},
     interface::Interface,
     network::GATEWAY_MAC,
     node::{DIRECT_ALL, DIRECT_FOR_DSR, DIRECT_NONE, mesh_source},
@@ -82,7 +82,7 @@ pub(in crate::program) fn takes_direct_path(ifindex: u32, port: &Port, parsed: &
     }
     if !parsed.is_syn() {
         if let Some(entry) = lookup(key) {
-            return entry.flow().flags & (FLOW_THROUGH_HOST | FLOW_OUTSIDE) == 0;
+            return !entry.flow().is_through_host();
         }
         if map::contact::is_known(&key.source, key.source_port, key.protocol()) {
             return false;

@@ -14,7 +14,7 @@ impl Codec for NodeEntry {
             front_ipv4: self.front.map_or([0; 4], |front| front.octets()),
             ingress_vni: self.ingress.map_or(0, u32::from),
             gateway_mac: self.gateway_mac.encode(),
-            has_bans: [0; 2],
+            _reserved: [0; 2],
             dns_ifindex: self.dns_ifindex,
             direct: self.direct.map(|direct| match direct {
                 DirectPath::All => DIRECT_ALL,

@@ -5,7 +5,7 @@ use overlay_common::{
     endpoint::EndpointKey,
     flow::{
         FLOW_FORWARD, FLOW_REVERSE,
-        progress::{CLOSING, FINISHED, OPEN, RESET, SILENT, STARTED},
+        progress::{FINISHED, OPEN, RESET, SILENT, STARTED},
         quota::QuotaHolder,
     },
     policy::SESSION_KNOWN,
@@ -67,7 +67,6 @@ fn both_directions_decide_when_a_connection_goes() {
         (6, [FINISHED, OPEN], 3600, None),
         (6, [FINISHED, FINISHED], 40, Some(2)),
         (6, [OPEN, RESET], 40, Some(2)),
-        (6, [CLOSING, CLOSING], 40, Some(2)),
         (6, [STARTED, SILENT], 40, Some(10)),
         (17, [STARTED, STARTED], 30, Some(10)),
         (17, [STARTED, OPEN], 30, None),
