@@ -1,12 +1,12 @@
 //! The agent's socket. Only one agent can own a run directory, and only root can connect.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions, TryLockError},
+    fs::{self, File, OpenOptions, TryLockError},
     io,
     os::{
         fd::AsRawFd as _,
         unix::{
-            fs::{DirBuilderExt as _, FileTypeExt as _, OpenOptionsExt as _},
+            fs::{FileTypeExt as _, OpenOptionsExt as _},
             net::{self, UnixStream},
         },
     },
@@ -17,6 +17,7 @@ use nix::sys::{
     socket::{self, AddressFamily, Backlog, SockFlag, SockType, UnixAddr},
     stat::{Mode, fchmod},
 };
+use overlay_files::{FileError, create_directory, if_exists};
 use overlay_model::chain;
 use tokio::net::UnixListener;
 
@@ -39,18 +40,8 @@ pub(super) struct Claim {
 
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    #[error("could not create run directory {}", path.display())]
-    Directory {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
-    #[error("could not lock {}", path.display())]
-    Lock {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    #[error(transparent)]
+    File(#[from] FileError),
     #[error(
         "another agent is already listening on {}; stop it, or start this one with a different --run-dir and \
          --data-dir", path.display()
@@ -72,7 +63,7 @@ impl Listener {
     /// # Errors
     /// Nothing of another agent was touched.
     pub fn bind(run_dir: &Path) -> Result<Self, ListenError> {
-        make_directory(run_dir)?;
+        create_directory(run_dir).map_err(FileError::of("create run directory", run_dir))?;
         let path = socket_path(run_dir);
         let lock = lock(run_dir, &path)?;
         remove_stale(&path)?;
@@ -107,53 +98,36 @@ fn bind_for_owner(path: &Path) -> io::Result<UnixListener> {
     UnixListener::from_std(net::UnixListener::from(socket))
 }
 
-fn make_directory(run_dir: &Path) -> Result<(), ListenError> {
-    let made = DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(run_dir);
-    made.map_err(|source| ListenError::Directory {
-        path: run_dir.to_owned(),
-        source,
-    })
-}
-
 fn lock(run_dir: &Path, socket: &Path) -> Result<File, ListenError> {
     let path = run_dir.join("agent.lock");
     let mut options = OpenOptions::new();
     options.create(true).append(true).mode(0o600);
-    let file = match options.open(&path) {
-        Ok(file) => file,
-        Err(source) => return Err(ListenError::Lock { path, source }),
-    };
+    let file = options.open(&path).map_err(FileError::of("lock", &path))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(ListenError::InUse {
             path: socket.to_owned(),
         }),
-        Err(TryLockError::Error(source)) => Err(ListenError::Lock { path, source }),
+        Err(TryLockError::Error(source)) => Err(FileError::of("lock", &path)(source).into()),
     }
 }
 
 fn remove_stale(path: &Path) -> Result<(), ListenError> {
     let path_owned = || path.to_owned();
-    match fs::symlink_metadata(path) {
-        Ok(metadata) if !metadata.file_type().is_socket() => {
+    let failed = |source| ListenError::Bind {
+        path: path_owned(),
+        source,
+    };
+    match if_exists(fs::symlink_metadata(path)).map_err(failed)? {
+        Some(metadata) if !metadata.file_type().is_socket() => {
             Err(ListenError::NotASocket { path: path_owned() })
         }
         // A live listener owns the socket, even without the lock.
-        Ok(_) if UnixStream::connect(path).is_ok() => {
+        Some(_) if UnixStream::connect(path).is_ok() => {
             Err(ListenError::InUse { path: path_owned() })
         }
-        Ok(_) => fs::remove_file(path).map_err(|source| ListenError::Bind {
-            path: path_owned(),
-            source,
-        }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(source) => Err(ListenError::Bind {
-            path: path_owned(),
-            source,
-        }),
+        Some(_) => fs::remove_file(path).map_err(failed),
+        None => Ok(()),
     }
 }
 

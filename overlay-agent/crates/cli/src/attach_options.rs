@@ -6,7 +6,8 @@ use overlay_model::{MacAddress, PortSpec, PublishMode, publish};
 
 use super::arguments::{AddressArguments, check_endpoint_name};
 
-#[derive(Clone, Debug, Eq, PartialEq)]
+/// The default has no network: the service's networks are used.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct InterfaceSpec {
     pub(super) network: String,
     /// At most one per family.
@@ -21,29 +22,19 @@ pub(super) struct InterfaceSpec {
 impl InterfaceSpec {
     /// One network with the addresses from `--ip` and `--mac`.
     pub(super) fn new(network: String, typed: AddressArguments) -> Result<Self, String> {
-        let mut spec = Self::of(network);
-        for address in typed.ip {
-            spec.add_address(address)?;
-        }
-        if let Some(mac) = typed.mac {
-            spec.set_mac(mac)?;
-        }
+        let mut spec = Self {
+            network,
+            ..Self::default()
+        };
+        spec.add_typed(typed)?;
         Ok(spec)
     }
 
-    /// No network was given: the service's networks are used.
-    pub(super) fn of_service() -> Self {
-        Self::of(String::new())
-    }
-
-    fn of(network: String) -> Self {
-        Self {
-            network,
-            addresses: Vec::new(),
-            mac: None,
-            aliases: Vec::new(),
-            ports: Vec::new(),
+    fn add_typed(&mut self, typed: AddressArguments) -> Result<(), String> {
+        for address in typed.ip {
+            self.add_address(address)?;
         }
+        typed.mac.map_or(Ok(()), |mac| self.set_mac(mac))
     }
 
     /// The networks of `run`. `--ip` and `--mac` are only allowed with exactly one.
@@ -74,12 +65,7 @@ impl InterfaceSpec {
             }
         }
         if let [spec] = specs.as_mut_slice() {
-            for address in typed.ip {
-                spec.add_address(address)?;
-            }
-            if let Some(mac) = typed.mac {
-                spec.set_mac(mac)?;
-            }
+            spec.add_typed(typed)?;
         }
         Ok(specs)
     }
@@ -100,10 +86,11 @@ impl InterfaceSpec {
 
     /// `NAME`, or pairs like `name=N,alias=B,ip=A,mac-address=M`.
     fn parse(text: &str) -> Result<Self, String> {
+        let mut spec = Self::default();
         if !text.contains('=') {
-            return Self::of(text.to_owned()).named(text);
+            text.clone_into(&mut spec.network);
+            return spec.named(text);
         }
-        let mut spec = Self::of(String::new());
         for pair in text.split(',') {
             let Some((key, value)) = pair.split_once('=') else {
                 return Err(format!(

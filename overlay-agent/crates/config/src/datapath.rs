@@ -41,12 +41,22 @@ pub(super) fn port(typed: Option<u64>) -> Result<u16, ValueError> {
 
 /// Checks the port at any key.
 pub(super) fn port_at(key: &str, number: u64) -> Result<u16, ValueError> {
-    match u16::try_from(number) {
-        Ok(port) if port > 0 => Ok(port),
+    number_at(key, number, 1, u16::MAX.into())
+}
+
+/// Checks that the number at any key is from `least` to `most`.
+pub(super) fn number_at<T: TryFrom<u64>>(
+    key: &str,
+    number: u64,
+    least: u64,
+    most: u64,
+) -> Result<T, ValueError> {
+    match T::try_from(number) {
+        Ok(fits) if (least..=most).contains(&number) => Ok(fits),
         Ok(_) | Err(_) => Err(Problem::OutOfRange {
             number,
-            least: 1,
-            most: u16::MAX.into(),
+            least,
+            most,
         }
         .at_key(key)),
     }
@@ -54,16 +64,7 @@ pub(super) fn port_at(key: &str, number: u64) -> Result<u16, ValueError> {
 
 pub(super) fn event_sample(typed: Option<u64>) -> Result<u32, ValueError> {
     let number = typed.unwrap_or(DEFAULT_SAMPLE);
-    let most = u32::MAX.into();
-    u32::try_from(number).map_err(|_too_big| {
-        let least = 0;
-        Problem::OutOfRange {
-            number,
-            least,
-            most,
-        }
-        .at_key("events.sample")
-    })
+    number_at("events.sample", number, 0, u32::MAX.into())
 }
 
 pub(super) fn audit_interval(typed: Option<typed::Scalar>) -> Result<Duration, ValueError> {
@@ -143,30 +144,14 @@ pub(super) fn limits(
     }
 }
 
-fn limit(name: &str, typed: Option<u64>, default: u32) -> Result<u32, ValueError> {
-    let number = typed.unwrap_or(default.into());
-    let most = MAX_ENTRIES;
-    match u32::try_from(number) {
-        Ok(limit) if (1..=most).contains(&number) => Ok(limit),
-        Ok(_) | Err(_) => {
-            let least = 1;
-            let problem = Problem::OutOfRange {
-                number,
-                least,
-                most,
-            };
-            Err(problem.at_key(format!("datapath.limits.{name}")))
-        }
-    }
-}
-
 fn enough(
     name: &'static str,
     typed: Option<u64>,
     default: u32,
     needed: usize,
 ) -> Result<u32, ValueError> {
-    let limit = limit(name, typed, default)?;
+    let key = format!("datapath.limits.{name}");
+    let limit: u32 = number_at(&key, typed.unwrap_or(default.into()), 1, MAX_ENTRIES)?;
     if usize::try_from(limit).is_ok_and(|limit| limit >= needed) {
         return Ok(limit);
     }
@@ -181,5 +166,5 @@ fn enough(
         needed,
         what,
     };
-    Err(problem.at_key(format!("datapath.limits.{name}")))
+    Err(problem.at_key(key))
 }

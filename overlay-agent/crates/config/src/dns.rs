@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::{
-    datapath::port_at,
+    datapath::{number_at, port_at},
     problem::{Problem, ValueError, ValueErrors},
     typed,
 };
@@ -31,7 +31,8 @@ pub struct DnsSettings {
 }
 
 pub(super) fn check(typed: &typed::Dns, errors: &mut ValueErrors) -> Option<DnsSettings> {
-    let ttl_s = errors.keep(ttl(typed.ttl.unwrap_or(DEFAULT_TTL)));
+    let ttl_s = typed.ttl.unwrap_or(DEFAULT_TTL);
+    let ttl_s = errors.keep(number_at("dns.ttl", ttl_s, 0, MAX_TTL));
     let addresses = errors.keep(addresses(typed.addresses.as_deref()));
     let port = errors.keep(port_at("dns.port", typed.port.unwrap_or(PORT)));
     let upstream = errors.keep(upstream(&typed.upstream));
@@ -41,18 +42,6 @@ pub(super) fn check(typed: &typed::Dns, errors: &mut ValueErrors) -> Option<DnsS
         port: port?,
         ttl_s: ttl_s?,
         upstream: upstream?,
-    })
-}
-
-fn ttl(seconds: u64) -> Result<u32, ValueError> {
-    let ttl = u32::try_from(seconds).ok().filter(|_| seconds <= MAX_TTL);
-    ttl.ok_or_else(|| {
-        Problem::OutOfRange {
-            number: seconds,
-            least: 0,
-            most: MAX_TTL,
-        }
-        .at_key("dns.ttl")
     })
 }
 

@@ -104,8 +104,10 @@ fn check_text(
     directories: [PathBuf; 2],
 ) -> Result<Settings, Vec<SettingsError>> {
     let Source { text, path } = source;
-    check_nesting(text, path).map_err(|error| vec![error])?;
-    let expanded = expand(text, path).map_err(|error| vec![error])?;
+    if let Some(mistake) = nesting::too_deep(text) {
+        return Err(vec![explained(mistake, path)]);
+    }
+    let expanded = dotted::expand(text).map_err(|mistake| vec![explained(mistake, path)])?;
     let (file, faults) = entries::read(text, expanded.as_deref());
     let faults = faults.into_iter().map(|it| entry_error(it, text, path));
     let Some(file) = file else {
@@ -121,27 +123,15 @@ fn check_text(
     }
 }
 
-fn check_nesting(text: &str, path: &Path) -> Result<(), SettingsError> {
+fn explained(YamlMistake { line, what }: YamlMistake, path: &Path) -> SettingsError {
     let path = path.to_owned();
-    match nesting::too_deep(text) {
-        Some(YamlMistake { line, what }) => Err(SettingsError::YamlMistake { path, line, what }),
-        None => Ok(()),
-    }
-}
-
-fn expand(text: &str, path: &Path) -> Result<Option<String>, SettingsError> {
-    let path = path.to_owned();
-    dotted::expand(text).map_err(|YamlMistake { line, what }| SettingsError::YamlMistake {
-        path,
-        line,
-        what,
-    })
+    SettingsError::YamlMistake { path, line, what }
 }
 
 fn entry_error(fault: Fault, text: &str, path: &Path) -> SettingsError {
     let path = path.to_owned();
     match text::mistake(text, fault.line) {
-        Some(YamlMistake { line, what }) => SettingsError::YamlMistake { path, line, what },
+        Some(mistake) => explained(mistake, &path),
         None => SettingsError::Entry {
             path,
             line: fault.line,
@@ -154,7 +144,7 @@ fn syntax_error(source: serde_yaml::Error, text: &str, path: &Path) -> SettingsE
     let path = path.to_owned();
     let line = source.location().map(|location| location.line());
     match text::mistake(text, line) {
-        Some(YamlMistake { line, what }) => SettingsError::YamlMistake { path, line, what },
+        Some(mistake) => explained(mistake, &path),
         None => SettingsError::Syntax { path, source },
     }
 }
@@ -196,12 +186,12 @@ fn read_endpoint_files(
     files
 }
 
-fn with_line(error: ValueError, file: Source<'_>) -> SettingsError {
+fn with_line(error: ValueError, file: Source<'_>, names: &locate::Names) -> SettingsError {
     let source = error.problem;
     match error.location {
         Location::Key(key) => {
             // If the key is not there, the nearest one around it is.
-            let mut steps = locate::path_of(file.text, &key);
+            let mut steps = locate::path_of(names, &key);
             let mut line = None;
             while line.is_none() && !steps.is_empty() {
                 line = locate::line_of(file.text, &steps);
@@ -231,10 +221,11 @@ fn check_file(
     let nodes = typed.cluster.nodes.as_deref().unwrap_or_default();
     let mut errors = Vec::new();
     let files = read_endpoint_files(nodes, source.path, &mut errors);
+    let names = locate::Names::of(&typed.cluster);
     let mut invalid = ValueErrors::default();
     let settings = check(typed, node, source.path, &files, directories, &mut invalid);
     let refused = invalid.into_vec().into_iter().take(entries::MOST);
-    errors.extend(refused.map(|error| with_line(error, source)));
+    errors.extend(refused.map(|error| with_line(error, source, &names)));
     match settings {
         Some(settings) if errors.is_empty() => Ok(settings),
         Some(_) | None => Err(errors),

@@ -4,9 +4,11 @@
 use std::fmt;
 
 use serde::{
-    Deserialize, Deserializer,
+    Deserializer,
     de::{DeserializeSeed, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor},
 };
+
+use super::typed;
 
 /// One step from a value to a part of it.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -51,12 +53,12 @@ pub(super) fn key_of(path: &[Step]) -> String {
 
 /// The path of a key as messages write it, like `cluster.nodes[a].blocks.blue`. Items are named by their `name`, or by
 /// their number.
-pub(super) fn path_of(text: &str, key: &str) -> Path {
+pub(super) fn path_of(names: &Names, key: &str) -> Path {
     let mut path = Path::new();
     let mut rest = key;
     while !rest.is_empty() {
         if let Some((item, behind)) = rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            let by_name = names_in(text, &path).iter().position(|name| name == item);
+            let by_name = names.position(&path, item);
             let Some(item) = by_name.or_else(|| item.parse().ok()) else {
                 return path;
             };
@@ -74,11 +76,30 @@ pub(super) fn path_of(text: &str, key: &str) -> Path {
     path
 }
 
-/// The names of the items of a list.
-fn names_in(text: &str, list: &[Step]) -> Vec<String> {
-    let names = Names { path: list };
-    let found = names.deserialize(serde_yaml::Deserializer::from_str(text));
-    found.unwrap_or_default()
+/// The names of the items of those lists that have names.
+pub(super) struct Names {
+    nodes: Vec<String>,
+    networks: Vec<String>,
+}
+
+impl Names {
+    pub(super) fn of(cluster: &typed::Cluster) -> Self {
+        let nodes = cluster.nodes.iter().flatten();
+        let networks = cluster.networks.iter().flatten();
+        Self {
+            nodes: nodes.map(|node| node.name.clone()).collect(),
+            networks: networks.map(|network| network.name.clone()).collect(),
+        }
+    }
+
+    fn position(&self, list: &[Step], item: &str) -> Option<usize> {
+        let names = match key_of(list).as_str() {
+            "cluster.nodes" => &self.nodes,
+            "cluster.networks" => &self.networks,
+            _ => return None,
+        };
+        names.iter().position(|name| name == item)
+    }
 }
 
 /// Fails when it reaches the value at `path`.
@@ -160,79 +181,6 @@ impl Visitor<'_> for Key<'_> {
     }
 }
 
-/// Collects the names of a list's items.
-struct Names<'a> {
-    path: &'a [Step],
-}
-
-impl<'de> DeserializeSeed<'de> for Names<'_> {
-    type Value = Vec<String>;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Vec<String>, D::Error> {
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Names<'_> {
-    type Value = Vec<String>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list of named items")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Vec<String>, A::Error> {
-        let mut names = Vec::new();
-        while let Some(Named(name)) = items.next_element()? {
-            names.push(name);
-        }
-        Ok(names)
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Vec<String>, A::Error> {
-        let mut names = Vec::new();
-        while let Some(key) = entries.next_key::<String>()? {
-            match self.path {
-                [Step::Key(wanted), path @ ..] if *wanted == key => {
-                    names = entries.next_value_seed(Names { path })?;
-                }
-                _ => drop(entries.next_value::<IgnoredAny>()?),
-            }
-        }
-        Ok(names)
-    }
-}
-
-/// The `name` of an item; empty if it has none.
-struct Named(String);
-
-impl<'de> Deserialize<'de> for Named {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct NamedVisitor;
-
-        impl<'de> Visitor<'de> for NamedVisitor {
-            type Value = Named;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a named item")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Named, A::Error> {
-                let mut name = String::new();
-                while let Some(key) = entries.next_key::<String>()? {
-                    if key == "name" {
-                        name = entries.next_value()?;
-                    } else {
-                        entries.next_value::<IgnoredAny>()?;
-                    }
-                }
-                Ok(Named(name))
-            }
-        }
-
-        deserializer.deserialize_map(NamedVisitor)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -249,6 +197,8 @@ cluster:
 
     #[test]
     fn keys_are_found_by_the_names_in_messages() {
+        let file: typed::File = serde_yaml::from_str(TEXT).unwrap();
+        let names = Names::of(&file.cluster);
         for (key, line) in [
             ("node", Some(1)),
             ("cluster.nodes", Some(3)),
@@ -260,7 +210,7 @@ cluster:
             ("dns.port", None),
             ("cluster.nodes[b].endpoints[0]", None),
         ] {
-            assert_eq!(line_of(TEXT, &path_of(TEXT, key)), line, "{key}");
+            assert_eq!(line_of(TEXT, &path_of(&names, key)), line, "{key}");
         }
     }
 }

@@ -6,12 +6,11 @@
 
 use std::{convert::Infallible, io, net::SocketAddr, sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use http_body_util::Full;
+use axum::response::{IntoResponse as _, Response};
 use hyper::{
-    Method, Request, Response, StatusCode,
+    Method, Request, StatusCode,
     body::Incoming,
-    header::{ALLOW, CONTENT_TYPE, HeaderValue},
+    header::{ALLOW, CONTENT_TYPE},
     server::conn::http1,
     service::service_fn,
 };
@@ -125,47 +124,27 @@ where
     }
 }
 
-async fn answer<M, P>(request: &Request<Incoming>, pages: &Pages<M>) -> Response<Full<Bytes>>
+async fn answer<M, P>(request: &Request<Incoming>, pages: &Pages<M>) -> Response
 where
     M: Fn() -> P,
     P: Future<Output = Result<String, String>>,
 {
     if request.uri().path() != PATH {
-        return plain(
-            StatusCode::NOT_FOUND,
-            format!("metrics are served at {PATH}\n"),
-        );
+        let text = format!("metrics are served at {PATH}\n");
+        return (StatusCode::NOT_FOUND, text).into_response();
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let text = format!("use GET for {PATH}\n");
-        let mut response = plain(StatusCode::METHOD_NOT_ALLOWED, text);
-        let allowed = HeaderValue::from_static("GET, HEAD");
-        response.headers_mut().insert(ALLOW, allowed);
-        return response;
+        return (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "GET, HEAD")], text).into_response();
     }
     let _one = pages.one_at_a_time.lock().await;
     match (pages.make)().await {
-        Ok(page) => {
-            let kind = HeaderValue::from_static(prometheus_text::CONTENT_TYPE);
-            respond(StatusCode::OK, kind, page)
-        }
+        Ok(page) => ([(CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], page).into_response(),
         Err(error) => {
             warn!(error, "could not collect metrics");
-            plain(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n"))
+            (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response()
         }
     }
-}
-
-fn plain(status: StatusCode, text: String) -> Response<Full<Bytes>> {
-    let kind = HeaderValue::from_static("text/plain; charset=utf-8");
-    respond(status, kind, text)
-}
-
-fn respond(status: StatusCode, kind: HeaderValue, text: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::from(text));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, kind);
-    response
 }
 
 /// Why listening failed, and what to do about it.

@@ -81,11 +81,7 @@ impl DockerState {
 fn read_ports(label: &str) -> Ports {
     let port = |text: &str| {
         let (number, name) = text.split_once('/')?;
-        let mut protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter();
-        Some((
-            number.parse().ok()?,
-            protocols.find(|it| it.to_string() == name)?,
-        ))
+        Some((number.parse().ok()?, name.parse().ok()?))
     };
     label.split(',').filter_map(port).collect()
 }

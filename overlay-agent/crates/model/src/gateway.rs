@@ -1,6 +1,6 @@
 //! Whose gateway leads a container of Docker's to the outside, and publishes its own ports.
 
-use std::{fmt, net::IpAddr};
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +9,8 @@ use crate::{MacAddress, PublishedPort};
 /// The setting of a host.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[derive(strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum HostGateway {
     /// `docker_gwbridge`, as with Docker's overlay driver.
     Docker,
@@ -82,13 +84,4 @@ pub struct BridgePort {
     /// Of the container's end. Release 0.6.0 did not save it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mac: Option<MacAddress>,
-}
-
-impl fmt::Display for HostGateway {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Docker => "docker",
-            Self::Overlay => "overlay",
-        })
-    }
 }

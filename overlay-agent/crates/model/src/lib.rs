@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod as_text;
 mod backend;
 mod balanced;
 pub mod base36;

@@ -322,14 +322,8 @@ fn port(text: &str) -> Result<u16, String> {
 }
 
 fn protocol(text: &str) -> Result<Protocol, String> {
-    match text.trim().to_ascii_lowercase().as_str() {
-        "tcp" => Ok(Protocol::Tcp),
-        "udp" => Ok(Protocol::Udp),
-        "sctp" => Ok(Protocol::Sctp),
-        _ => Err(format!(
-            "invalid protocol `{text}`: expected tcp, udp or sctp"
-        )),
-    }
+    let parsed = text.trim().to_ascii_lowercase().parse();
+    parsed.map_err(|_unknown| format!("invalid protocol `{text}`: expected tcp, udp or sctp"))
 }
 
 fn publish_mode(text: &str) -> Result<PublishMode, String> {

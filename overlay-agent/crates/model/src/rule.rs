@@ -205,10 +205,7 @@ impl FromStr for Ports {
             None if text == "icmp" => return Ok(Self::Icmp),
             None if text == "all" => return Ok(Self::All),
             None => (text, Some(Protocol::Tcp)),
-            Some((numbers, "tcp")) => (numbers, Some(Protocol::Tcp)),
-            Some((numbers, "udp")) => (numbers, Some(Protocol::Udp)),
-            Some((numbers, "sctp")) => (numbers, Some(Protocol::Sctp)),
-            Some((numbers, _)) => (numbers, None),
+            Some((numbers, name)) => (numbers, name.parse().ok()),
         };
         let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
         match (protocol, first.parse(), last.parse()) {
@@ -233,19 +230,7 @@ impl Ports {
     }
 }
 
-impl TryFrom<String> for Ports {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
-
-impl From<Ports> for String {
-    fn from(ports: Ports) -> Self {
-        ports.to_string()
-    }
-}
+crate::as_text!(Ports);
 
 impl fmt::Display for Ports {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -111,33 +111,8 @@ impl fmt::Display for HostPort {
     }
 }
 
-impl TryFrom<String> for HostAddress {
-    type Error = AddressError;
-
-    fn try_from(text: String) -> Result<Self, AddressError> {
-        text.parse()
-    }
-}
-
-impl From<HostAddress> for String {
-    fn from(host: HostAddress) -> Self {
-        host.to_string()
-    }
-}
-
-impl TryFrom<String> for HostPort {
-    type Error = AddressError;
-
-    fn try_from(text: String) -> Result<Self, AddressError> {
-        text.parse()
-    }
-}
-
-impl From<HostPort> for String {
-    fn from(address: HostPort) -> Self {
-        address.to_string()
-    }
-}
+overlay_model::as_text!(HostAddress);
+overlay_model::as_text!(HostPort);
 
 #[cfg(test)]
 mod tests {

@@ -127,7 +127,6 @@ pub struct SwarmRestored {
     /// Whether this host's address is one of the manager addresses that nodes know.
     pub is_found: bool,
     /// How many workers have contacted this host and accepted its certificate.
-    #[serde(default)]
     pub workers_heard: u64,
     /// Where earlier files were moved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -72,7 +72,6 @@ pub struct GossipStatus {
     /// Reachable peers.
     pub alive: u64,
     /// Alive peers that have missed a probe and may soon be declared failed.
-    #[serde(default)]
     pub suspect: u64,
     /// Failed peers; their endpoints are hidden.
     pub failed: u64,

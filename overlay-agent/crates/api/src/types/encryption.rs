@@ -25,19 +25,14 @@ pub struct EncryptionStatus {
     /// States and policies that were repaired since the agent started.
     pub repaired_total: u64,
     /// Incoming packets that ESP has rejected as duplicates, or as behind the replay window. Read at each audit.
-    #[serde(default)]
     pub rejected_replay_total: u64,
     /// Those that it has rejected for their check value: damaged, forged, or far too late.
-    #[serde(default)]
     pub rejected_integrity_total: u64,
     /// Both kinds between the last two audits.
-    #[serde(default)]
     pub rejected_recently: u64,
     /// Peers with which ESP travels in UDP.
-    #[serde(default)]
     pub in_udp: u64,
     /// Peers with which keys are agreed, and yet encrypted packets are lost.
-    #[serde(default)]
     pub unreachable: Vec<UnreachablePartner>,
 }
 

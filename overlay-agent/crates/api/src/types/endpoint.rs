@@ -77,6 +77,8 @@ impl Call for AttachRequest {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
+#[derive(strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum EndpointState {
     /// Both ends of its link are up.
     Up,
@@ -118,16 +120,12 @@ pub struct EndpointInfo {
     pub created: u64,
     pub state: EndpointState,
     /// The reason for the state `conflict`.
-    #[serde(default)]
     pub conflict: Option<String>,
     /// Additional DNS names in this network.
-    #[serde(default)]
     pub aliases: Vec<String>,
     /// The service of which it is a task.
-    #[serde(default)]
     pub service: Option<ServiceId>,
     /// Ports published on this node.
-    #[serde(default)]
     pub ports: Vec<PublishedPort>,
     /// Whose gateway gives its container outside access, and publishes the container's own ports. Only present for
     /// endpoints that Docker has made on a network that is not internal.
@@ -141,7 +139,6 @@ pub struct EndpointInfo {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns_rules: Option<DnsRules>,
     /// Its transit addresses, used for outside access through `ovgw`; IPv4 first.
-    #[serde(default)]
     pub transit: Vec<IpAddr>,
     /// Only present if it is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -25,7 +25,6 @@ pub struct Event {
     /// Inner (else outer) destination, if it was reached.
     pub destination: Option<IpAddr>,
     /// Names of services: that of which the sender is a task, and that which the packet was for.
-    #[serde(default)]
     pub services: Vec<String>,
     /// Length of the packet, bytes.
     pub length: u32,

@@ -40,7 +40,6 @@ pub struct NetworkInfo {
     /// Whether standalone containers can attach.
     pub attachable: bool,
     /// Whether it is the routing-mesh network.
-    #[serde(default)]
     pub ingress: bool,
     pub encrypted: bool,
     /// Driver options by name, as typed.
@@ -48,10 +47,8 @@ pub struct NetworkInfo {
     pub labels: BTreeMap<String, String>,
     /// Its endpoints on this node, sorted by name, or those of all nodes; only when one network is
     /// asked for.
-    #[serde(default)]
     pub containers: Vec<NetworkContainer>,
     /// Nodes that have addresses in it, sorted by name; only when one network is asked for.
-    #[serde(default)]
     pub peers: Vec<NetworkPeer>,
     /// Services that are on it, by name; only when those of every node are asked for.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -64,6 +61,8 @@ pub struct NetworkInfo {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
+#[derive(strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum NetworkScope {
     /// Defined in this node's configuration file.
     Local,
@@ -348,7 +347,6 @@ impl NetworkCreate {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NetworkCreated {
     pub id: NetworkId,
-    #[serde(default)]
     pub warnings: Vec<String>,
 }
 

@@ -285,7 +285,6 @@ impl ServiceCreate {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServiceCreated {
     pub id: ServiceId,
-    #[serde(default)]
     pub warnings: Vec<String>,
 }
 
@@ -351,7 +350,6 @@ pub struct ServiceTask {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// Ports published only on its node.
-    #[serde(default)]
     pub ports: Vec<ServicePort>,
 }
 

@@ -17,18 +17,14 @@ pub struct Stats {
     /// Events that did not fit the ring buffer.
     pub events_lost: u64,
     /// `None` if DNS is disabled.
-    #[serde(default)]
     pub names: Option<DnsCounts>,
     /// Events on the control plane's ports since this node joined or resumed its cluster; includes zero counts. Empty
     /// without managers.
-    #[serde(default)]
     pub control: Vec<ControlCount>,
     /// Ended or unanswered connections that were removed early to make room, since the agent started.
-    #[serde(default)]
     pub flows_evicted: u64,
     /// Packets of new connections that the host's connection tracking has dropped since the agent started, because it
     /// had no free source port or its table was full.
-    #[serde(default)]
     pub conntrack_drops: u64,
 }
 

@@ -13,6 +13,8 @@ use crate::Call;
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
+#[derive(strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Mode {
     /// The configuration file.
     Static,
@@ -26,6 +28,8 @@ pub enum Mode {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
+#[derive(strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum AttachKind {
     /// TCX links (Linux 6.6).
     Tcx,
@@ -51,7 +55,6 @@ pub struct Status {
     /// The kernel's release.
     pub kernel: String,
     pub attach: AttachKind,
-    #[serde(default)]
     pub balancing: Balancing,
     /// How packets are encapsulated here: `native` or `device`.
     pub encap: Encap,
@@ -71,7 +74,6 @@ pub struct Status {
     pub programmed_ms: u64,
     pub maps: Vec<MapUse>,
     /// Those who have most entries in the table of connections (the map `FLOW`), as counted some seconds ago.
-    #[serde(default)]
     pub flow_owners: Vec<FlowOwner>,
     /// For networks with the option `direct-routing`: the path to each node that has endpoints there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -80,13 +82,10 @@ pub struct Status {
     /// What this kernel lacks.
     pub missing_features: Vec<MissingFeature>,
     /// `None` if DNS is disabled, or until this node is part of a cluster.
-    #[serde(default)]
     pub names: Option<NamesStatus>,
     /// Encryption; `None` without managers.
-    #[serde(default)]
     pub encryption: Option<EncryptionStatus>,
     /// Whether this node is a member of a cluster that has not been able to resume yet.
-    #[serde(default)]
     pub resuming: bool,
     /// Whether resuming requires the unlock key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -101,7 +100,6 @@ pub struct Status {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<ProblemInfo>,
     /// The cluster; `None` outside one.
-    #[serde(default)]
     pub cluster: Option<ClusterStatus>,
 }
 
@@ -138,12 +136,10 @@ pub struct Balancing {
     /// Once for each socket.
     pub sockets: bool,
     /// Whether that is only so for published ports, and not for virtual IPs.
-    #[serde(default)]
     pub sockets_for_ports_only: bool,
     /// Packet by packet.
     pub packets: bool,
     /// Whether published ports are handled by XDP.
-    #[serde(default)]
     pub driver: bool,
 }
 

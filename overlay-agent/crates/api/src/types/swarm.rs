@@ -64,7 +64,6 @@ pub struct SwarmInitialized {
     /// The address and port at which other nodes find this manager.
     pub address: SocketAddr,
     /// UDP and TCP port of this node's gossip, which new nodes use as well.
-    #[serde(default = "gossip_port")]
     pub gossip_port: u16,
     /// The key that unlocks managers, if autolock is on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -72,10 +71,6 @@ pub struct SwarmInitialized {
     /// Where earlier files were moved, and what the new cluster means for Docker Swarm.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-}
-
-fn gossip_port() -> u16 {
-    GOSSIP_PORT
 }
 
 /// Joins a cluster. A failed join leaves nothing behind.
@@ -222,7 +217,6 @@ pub struct JoinInfo {
     /// Address and port of a manager, this one if it is one.
     pub address: SocketAddr,
     /// UDP and TCP port of this node's gossip, which new nodes use as well.
-    #[serde(default = "gossip_port")]
     pub gossip_port: u16,
 }
 
@@ -260,7 +254,6 @@ pub struct RootCa {
     pub outdated_nodes: u64,
     /// Those of them that do not answer, by host name. The old root is trusted until they return, or are
     /// removed.
-    #[serde(default)]
     pub absent: Vec<String>,
 }
 

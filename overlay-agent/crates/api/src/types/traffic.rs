@@ -14,16 +14,12 @@ use crate::Call;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Traffic {
     /// Every network of this node, sorted by name.
-    #[serde(default)]
     pub networks: Vec<NetworkTraffic>,
     /// Every endpoint of this node, sorted by network and name.
-    #[serde(default)]
     pub endpoints: Vec<EndpointTraffic>,
     /// Services that have a task on this node, or to which this node has sent a connection, sorted by name.
-    #[serde(default)]
     pub services: Vec<ServiceTraffic>,
     /// The busiest pairs of addresses, most bytes first; at most 200.
-    #[serde(default)]
     pub talks: Vec<Talk>,
 }
 
@@ -65,7 +61,6 @@ pub struct EndpointTraffic {
     /// Its addresses, IPv4 first.
     pub addresses: Vec<IpAddr>,
     /// The name of the service of which it is a task.
-    #[serde(default)]
     pub service: Option<String>,
     pub sent: Volume,
     pub received: Volume,
@@ -89,10 +84,8 @@ pub struct ServiceTraffic {
     pub failed: u64,
     /// TCP connections of its tasks on this node that ended while their task was draining, since the agent's start.
     /// Clients may be anywhere, and connections that the task has opened itself count, too.
-    #[serde(default)]
     pub drained: u64,
     /// Those that were still open when the drain time was over.
-    #[serde(default)]
     pub cut: u64,
     /// Its tasks on this node, and those of other nodes to which this node has sent a connection; sorted by network,
     /// name and node.

@@ -89,7 +89,7 @@ pub(super) async fn restore(
         files: files.collect::<anyhow::Result<_>>()?,
         addresses: typed.addresses.node.into(),
         gossip_port: typed.gossip_port,
-        availability: typed.addresses.availability.into(),
+        availability: typed.addresses.availability,
     };
     let restored = client.send(request).await?;
     Ok(Answer {

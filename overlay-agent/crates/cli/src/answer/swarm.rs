@@ -10,7 +10,6 @@ use overlay_api::{
         SwarmRelocate, SwarmUnlock, SwarmUnlockKey, SwarmUpdate, UnlockKey,
     },
 };
-use overlay_model::Role;
 
 use super::{Answer, backup};
 use crate::{
@@ -75,7 +74,7 @@ pub(super) async fn swarm(
             rotate,
             quiet,
         } => {
-            let role = Role::from(role).to_string();
+            let role = role.to_string();
             let info = if rotate {
                 client.send(RotateJoinToken { role }).await?
             } else {

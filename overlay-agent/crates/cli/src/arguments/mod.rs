@@ -20,7 +20,9 @@ use std::{
 
 use clap::{
     Arg, ArgGroup, ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
-    ValueEnum, error::ErrorKind,
+    ValueEnum,
+    builder::{PossibleValuesParser, TypedValueParser},
+    error::ErrorKind,
 };
 use network::NetworkCommand;
 use node::NodeCommand;
@@ -30,6 +32,7 @@ use overlay_dns::is_dns_name;
 use overlay_model::{MacAddress, SourceCheck, publish};
 use rules::{RuleArguments, RuleUpdateArguments};
 use service::ServiceCommand;
+use strum::{ParseError, VariantNames};
 use swarm::SwarmCommand;
 
 use super::{attach_options::InterfaceSpec, filter::Term};
@@ -90,6 +93,14 @@ fn host_bits(matches: &ArgMatches) -> Vec<String> {
 
 fn time_limit(text: &str) -> Result<Duration, String> {
     parse_duration(text).ok_or_else(|| "expected a duration, such as 90s or 5m".to_owned())
+}
+
+/// Reads a variant of an enum. With a derived `ValueEnum`, the comments of the variants would become help.
+fn word<T>() -> impl TypedValueParser<Value = T>
+where
+    T: VariantNames + FromStr<Err = ParseError> + Clone + Send + Sync + 'static,
+{
+    PossibleValuesParser::new(T::VARIANTS).try_map(|word| word.to_ascii_lowercase().parse::<T>())
 }
 
 /// `--format` for the commands where Docker also accepts `-f`; it overrides the global option.
@@ -343,8 +354,9 @@ impl TryFrom<AttachArguments> for AttachRequest {
         let verb = &["attach"];
         let interface = match typed.network {
             Some(network) => InterfaceSpec::new(network, typed.addresses),
-            None => InterfaceSpec::several(&[], typed.addresses)
-                .map(|_none| InterfaceSpec::of_service()),
+            None => {
+                InterfaceSpec::several(&[], typed.addresses).map(|_none| InterfaceSpec::default())
+            }
         };
         let mut interface = interface.map_err(|error| invalid(verb, error))?;
         interface

@@ -2,11 +2,9 @@
 
 use clap::{Args, Subcommand};
 use overlay_api::types::{NodeInfo, NodeUpdate};
+use overlay_model::{Availability, Role};
 
-use super::{
-    inspect_format, invalid,
-    swarm::{AvailabilityArgument, RoleArgument},
-};
+use super::{inspect_format, invalid, word};
 use crate::{
     filter::Term,
     pair::{self, Pair},
@@ -75,11 +73,11 @@ pub(crate) enum NodeCommand {
 #[derive(Debug, Args)]
 pub(crate) struct NodeUpdateArguments {
     /// Availability of the node ("pause" rejects new containers; "drain" also stops new connections to its tasks)
-    #[arg(long, value_name = "AVAILABILITY")]
-    pub(crate) availability: Option<AvailabilityArgument>,
+    #[arg(long, value_name = "AVAILABILITY", value_parser = word::<Availability>())]
+    pub(crate) availability: Option<Availability>,
     /// Role of the node
-    #[arg(long, value_name = "ROLE")]
-    pub(crate) role: Option<RoleArgument>,
+    #[arg(long, value_name = "ROLE", value_parser = word::<Role>())]
+    pub(crate) role: Option<Role>,
     /// Add or update a node label (repeatable)
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub(crate) label_add: Vec<Pair>,
@@ -101,8 +99,8 @@ impl TryFrom<NodeUpdateArguments> for NodeUpdate {
         };
         let request = Self {
             name: nothing.name.clone(),
-            availability: typed.availability.map(Into::into),
-            role: typed.role.map(Into::into),
+            availability: typed.availability,
+            role: typed.role,
             add_labels: pair::by_name(typed.label_add),
             remove_labels: typed.label_rm.into_iter().collect(),
         };

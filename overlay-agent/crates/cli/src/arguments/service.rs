@@ -8,7 +8,9 @@ use overlay_model::{
     ClusterService, EndpointMode, HealthCheck, HealthProbe, PortSpec, PublishMode, publish,
 };
 
-use super::{RuleArguments, RuleUpdateArguments, inspect_format, invalid, number, swarm::duration};
+use super::{
+    RuleArguments, RuleUpdateArguments, inspect_format, invalid, number, swarm::duration, word,
+};
 use crate::{
     filter::Term,
     pair::{self, Pair},
@@ -83,8 +85,8 @@ pub(crate) struct ServiceCreateArguments {
     #[arg(short, long, value_name = "PORT")]
     pub(crate) publish: Vec<String>,
     /// Resolve the service name to a virtual IP ("vip") or to the task addresses ("dnsrr")
-    #[arg(long, value_name = "MODE", ignore_case = true, default_value = "vip")]
-    pub(crate) endpoint_mode: ModeArgument,
+    #[arg(long, value_name = "MODE", ignore_case = true, default_value = "vip", value_parser = word::<EndpointMode>())]
+    pub(crate) endpoint_mode: EndpointMode,
     /// Use this virtual IP (repeatable: one for each network and address family) [default: any free address]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) vip: Vec<IpAddr>,
@@ -127,8 +129,8 @@ pub(crate) struct ServiceUpdateArguments {
     #[arg(long, value_name = "NAME")]
     pub(crate) label_rm: Vec<String>,
     /// Resolve the service name to a virtual IP ("vip") or to the task addresses ("dnsrr")
-    #[arg(long, value_name = "MODE", ignore_case = true)]
-    pub(crate) endpoint_mode: Option<ModeArgument>,
+    #[arg(long, value_name = "MODE", ignore_case = true, value_parser = word::<EndpointMode>())]
+    pub(crate) endpoint_mode: Option<EndpointMode>,
     /// Replace the fixed virtual IPs (repeatable: one for each network and address family); "auto" releases them
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) vip: Vec<VipArgument>,
@@ -198,21 +200,6 @@ impl std::str::FromStr for HttpProbe {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum ModeArgument {
-    Vip,
-    Dnsrr,
-}
-
-impl From<ModeArgument> for EndpointMode {
-    fn from(typed: ModeArgument) -> Self {
-        match typed {
-            ModeArgument::Vip => Self::Vip,
-            ModeArgument::Dnsrr => Self::Dnsrr,
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum BalanceArgument {
     Default,
     Local,
@@ -246,7 +233,7 @@ impl TryFrom<ServiceCreateArguments> for ServiceCreate {
         Ok(Self {
             name: typed.name,
             networks: typed.network,
-            mode: typed.endpoint_mode.into(),
+            mode: typed.endpoint_mode,
             ports: ports(&typed.publish, verb, "--publish")?,
             drain_s: seconds(typed.drain, verb)?,
             health: health(&typed.health, verb)?,
@@ -284,7 +271,7 @@ impl TryFrom<ServiceUpdateArguments> for ServiceUpdate {
                 .into_iter()
                 .chain(typed.rules.removed_labels())
                 .collect(),
-            mode: typed.endpoint_mode.map(Into::into),
+            mode: typed.endpoint_mode,
             health: health(&typed.health, verb)?,
             no_health: typed.no_healthcheck,
             drain_s: typed.drain.map(|drain| seconds(drain, verb)).transpose()?,

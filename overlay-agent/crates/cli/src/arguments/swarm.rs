@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use ipnet::IpNet;
 use overlay_api::types::{
     AddressError, Addresses, HostAddress, HostPort, JoinToken, SwarmInit, SwarmJoin, SwarmUpdate,
@@ -16,7 +16,7 @@ use overlay_api::types::{
 use overlay_config::parse_duration;
 use overlay_model::{Availability, Role};
 
-use super::{invalid, number};
+use super::{invalid, number, word};
 use crate::secret_input::first_line;
 
 /// The default manager port.
@@ -57,7 +57,8 @@ pub(crate) enum SwarmCommand {
     /// Display or rotate a join token
     JoinToken {
         /// Role that the token grants
-        role: RoleArgument,
+        #[arg(value_parser = word::<Role>())]
+        role: Role,
         /// Rotate the join token, invalidating the old one
         #[arg(long)]
         rotate: bool,
@@ -115,8 +116,8 @@ pub(crate) struct MembershipArguments {
     #[command(flatten)]
     pub(crate) node: NodeAddressArguments,
     /// Availability of the node ("pause" rejects new containers; "drain" also stops new connections to its tasks)
-    #[arg(long, value_name = "AVAILABILITY", default_value = "active")]
-    pub(crate) availability: AvailabilityArgument,
+    #[arg(long, value_name = "AVAILABILITY", default_value = "active", value_parser = word::<Availability>())]
+    pub(crate) availability: Availability,
 }
 
 #[derive(Debug, Args)]
@@ -169,38 +170,6 @@ pub(crate) struct JoinArguments {
     pub(crate) remote: String,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum RoleArgument {
-    Worker,
-    Manager,
-}
-
-impl From<RoleArgument> for Role {
-    fn from(role: RoleArgument) -> Self {
-        match role {
-            RoleArgument::Worker => Self::Worker,
-            RoleArgument::Manager => Self::Manager,
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum AvailabilityArgument {
-    Active,
-    Pause,
-    Drain,
-}
-
-impl From<AvailabilityArgument> for Availability {
-    fn from(availability: AvailabilityArgument) -> Self {
-        match availability {
-            AvailabilityArgument::Active => Self::Active,
-            AvailabilityArgument::Pause => Self::Pause,
-            AvailabilityArgument::Drain => Self::Drain,
-        }
-    }
-}
-
 #[derive(Debug, Args)]
 pub(crate) struct SwarmUpdateArguments {
     /// Validity period for node certificates (e.g. "2160h")
@@ -240,7 +209,7 @@ impl From<InitArguments> for SwarmInit {
             pool_mask_length: typed.default_addr_pool_mask_length,
             force_new_cluster: typed.force_new_cluster,
             autolock: typed.autolock.unwrap_or_default(),
-            availability: typed.addresses.availability.into(),
+            availability: typed.addresses.availability,
         }
     }
 }
@@ -252,7 +221,7 @@ impl From<JoinArguments> for SwarmJoin {
             remote: typed.remote,
             addresses: typed.addresses.node.into(),
             gossip_port: typed.gossip_port,
-            availability: typed.addresses.availability.into(),
+            availability: typed.addresses.availability,
         }
     }
 }

@@ -14,21 +14,15 @@ use picture::Picture;
 
 use super::{answer::Answer, arguments::invalid};
 
-#[derive(Clone, Copy, Debug)]
-enum Form {
-    Dot,
-    Svg,
-}
-
 /// Draws a network with the endpoints and the logged connections of all nodes, and the traffic of this one.
 pub(super) async fn graph(
     client: &Client,
     name: String,
     format: Option<&str>,
 ) -> anyhow::Result<Answer> {
-    let form = match format {
-        None | Some("svg") => Form::Svg,
-        Some("dot") => Form::Dot,
+    let draw = match format {
+        None | Some("svg") => svg::svg,
+        Some("dot") => dot::dot,
         Some(other) => {
             let message = format!("--format: invalid graph format `{other}`: expected svg or dot");
             return Err(invalid(&["graph"], message).into());
@@ -45,10 +39,7 @@ pub(super) async fn graph(
     let log = client.send(ListFlows {}).await?;
     let mut picture = Picture::new(&network, &talks, &status.node);
     picture.add_connections(&network.name, &log.flows);
-    let text = match form {
-        Form::Dot => dot::dot(&picture),
-        Form::Svg => svg::svg(&picture),
-    };
+    let text = draw(&picture);
     let mut warnings = log.warnings;
     if picture.connections.is_empty() {
         warnings.push(format!(

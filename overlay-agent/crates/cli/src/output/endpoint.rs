@@ -1,6 +1,6 @@
 //! Output of `overlay endpoint` and `overlay node ps`.
 
-use overlay_api::types::{EndpointInfo, EndpointState, NodeEndpoint};
+use overlay_api::types::{EndpointInfo, NodeEndpoint};
 use overlay_model::PublishedPort;
 
 use super::{Row, joined, short};
@@ -26,21 +26,12 @@ impl Row for EndpointInfo {
             joined(self.ipv6),
             self.mac.to_string(),
             self.interface.clone(),
-            state(self.state).to_owned(),
+            self.state.to_string(),
         ]
     }
 
     fn handle(&self, in_full: bool) -> String {
         short(&self.id, in_full)
-    }
-}
-
-fn state(state: EndpointState) -> &'static str {
-    match state {
-        EndpointState::Up => "up",
-        EndpointState::Down => "down",
-        EndpointState::Gone => "gone",
-        EndpointState::Conflict => "conflict",
     }
 }
 

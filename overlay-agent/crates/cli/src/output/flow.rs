@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use overlay_api::types::{FlowInfo, FlowVerdict, PartyKind};
+use overlay_api::types::{FlowInfo, PartyKind};
 
 use super::{Row, time};
 use crate::suggestion::Suggestion;
@@ -19,18 +19,12 @@ impl Row for FlowInfo {
     ];
 
     fn cells(&self, _in_full: bool) -> Vec<String> {
-        let verdict = match self.verdict {
-            FlowVerdict::Allowed => "allowed",
-            FlowVerdict::Unknown => "unknown",
-            FlowVerdict::Audited => "audited",
-            FlowVerdict::Refused => "refused",
-        };
         vec![
             self.network.clone(),
             self.source.name.clone(),
             self.destination.name.clone(),
             self.port.to_string(),
-            verdict.to_owned(),
+            self.verdict.to_string(),
             self.connections.to_string(),
             time::seconds(self.last_seen),
         ]

@@ -1,6 +1,6 @@
 //! Output of `overlay network`.
 
-use overlay_api::types::{NetworkContainer, NetworkInfo, NetworkPeer, NetworkScope};
+use overlay_api::types::{NetworkContainer, NetworkInfo, NetworkPeer};
 use serde_json::{Value, json};
 
 use super::{OutputError, Row, aligned, joined, list, pairs, short, time, with_fields};
@@ -28,7 +28,7 @@ impl Row for NetworkInfo {
             joined(self.id.map(|id| short(&id.to_string(), in_full))),
             self.name.clone(),
             self.driver.clone(),
-            scope(self.scope).to_owned(),
+            self.scope.to_string(),
             self.vni.to_string(),
             joined(&self.subnets),
             self.mtu.to_string(),
@@ -55,13 +55,6 @@ impl Row for NetworkInfo {
                 (DOCKER_FIELDS, json!({"Label": self.labels})),
             ],
         )
-    }
-}
-
-fn scope(scope: NetworkScope) -> &'static str {
-    match scope {
-        NetworkScope::Local => "local",
-        NetworkScope::Swarm => "swarm",
     }
 }
 

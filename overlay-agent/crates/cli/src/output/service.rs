@@ -1,7 +1,7 @@
 //! Output of `overlay service`.
 
 use overlay_api::types::{ServiceInfo, ServicePort, ServiceTask};
-use overlay_model::{PublishMode, PublishedPort};
+use overlay_model::PublishedPort;
 use serde_json::{Value, json};
 
 use super::{Row, joined, pairs, short, time, with_fields};
@@ -145,10 +145,7 @@ fn pretty(service: &ServiceInfo) -> String {
         facts.push(("Network", format!("{} {vips}", network.name)));
     }
     for port in &service.endpoint.ports {
-        let mode = match port.publish_mode {
-            PublishMode::Ingress => "ingress",
-            PublishMode::Host => "host",
-        };
+        let mode = port.publish_mode;
         let what = PublishedPort::from(port.clone());
         let from = if port.from.is_empty() {
             String::new()

@@ -1,10 +1,10 @@
 //! Output of `overlay status`.
 
 use overlay_api::types::{
-    AttachKind, AuditSummary, Balancing, ClusterStatus, EncryptionStatus, GossipStatus,
-    ManagerInfo, MapUse, MissingFeature, Mode, NamesStatus, PeerPath, Status,
+    AuditSummary, Balancing, ClusterStatus, EncryptionStatus, GossipStatus, ManagerInfo, MapUse,
+    MissingFeature, Mode, NamesStatus, PeerPath, Status,
 };
-use overlay_model::{Encap, count};
+use overlay_model::count;
 
 use super::{fact, headline::headline, node, quantity, table, time};
 
@@ -95,7 +95,7 @@ fn agent(status: &Status) -> String {
     let up = quantity::duration(status.uptime_s);
     super::facts(&[
         ("Node", node),
-        ("Mode", mode(status.mode).to_owned()),
+        ("Mode", status.mode.to_string()),
         (
             "Version",
             format!("{} (map layout {})", status.version, status.abi),
@@ -105,8 +105,7 @@ fn agent(status: &Status) -> String {
             "Kernel",
             format!(
                 "{}, programs attached with {}",
-                status.kernel,
-                attach(status.attach)
+                status.kernel, status.attach
             ),
         ),
     ])
@@ -116,7 +115,7 @@ fn data_plane(status: &Status) -> String {
     let facts = [
         (
             "Encapsulation",
-            format!("{}, UDP port {}", encap(status.encap), status.port),
+            format!("{}, UDP port {}", status.encap, status.port),
         ),
         ("Services", balancing(status.balancing)),
         ("Endpoints", status.endpoints.to_string()),
@@ -296,21 +295,6 @@ fn audits(audit: AuditSummary) -> String {
     }
 }
 
-fn mode(mode: Mode) -> &'static str {
-    match mode {
-        Mode::Static => "static",
-        Mode::Swarm => "swarm",
-        Mode::None => "none",
-    }
-}
-
-fn attach(attach: AttachKind) -> &'static str {
-    match attach {
-        AttachKind::Tcx => "tcx",
-        AttachKind::Clsact => "clsact",
-    }
-}
-
 fn balancing(balancing: Balancing) -> String {
     let inside = match (balancing.sockets, balancing.packets) {
         (true, true) if balancing.sockets_for_ports_only => {
@@ -327,12 +311,4 @@ fn balancing(balancing: Balancing) -> String {
         ""
     };
     format!("{inside}{outside}")
-}
-
-fn encap(encap: Encap) -> &'static str {
-    match encap {
-        Encap::Native => "native",
-        Encap::Device => "device",
-        Encap::Auto => "auto",
-    }
 }

@@ -63,7 +63,7 @@ impl TryFrom<RunArguments> for Run {
         let verb = &["run"];
         let interfaces = InterfaceSpec::several(&typed.network, typed.addresses);
         let mut interfaces = interfaces.map_err(|error| invalid(verb, error))?;
-        let mut of_service = InterfaceSpec::of_service();
+        let mut of_service = InterfaceSpec::default();
         // The first network provides outside access.
         let first = interfaces.first_mut().unwrap_or(&mut of_service);
         first

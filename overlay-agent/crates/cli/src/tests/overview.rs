@@ -8,7 +8,8 @@ use super::{assert_printed, json, on_terminal, replying, text};
 pub(crate) fn status() -> Value {
     json!({
         "node": "a", "mode": "static", "version": "0.1.0", "pid": 4711, "uptime_s": 3725, "abi": 1,
-        "kernel": "6.18.44", "attach": "tcx", "balancing": {"sockets": true, "packets": true},
+        "kernel": "6.18.44", "attach": "tcx", "resuming": false, "flow_owners": [],
+        "balancing": {"sockets": true, "sockets_for_ports_only": false, "packets": true, "driver": false},
         "encap": "native", "port": 4789, "address": "192.0.2.1", "endpoints": 1, "networks": 1, "peers": 2,
         "routes": 1, "blocks": 3, "programmed_ms": 4,
         "maps": [{"name": "ROUTE", "entries": 1, "max_entries": 65536, "bytes": 7_340_032}],
@@ -162,7 +163,7 @@ async fn stats_leave_out_what_never_struck() {
     let mut stats = json!({
         "walks": [{"walk": "local", "packets": 1000, "bytes": 98000}],
         "drops": [drop("malformed", 1, 0), drop("no-route", 5, 7)],
-        "events_lost": 2,
+        "events_lost": 2, "control": [], "flows_evicted": 0, "conntrack_drops": 0,
     });
     let agent = replying::<GetStats>(stats.clone());
 

@@ -196,11 +196,11 @@ async fn service_ps_lists_tasks() {
     let agent = replying::<ListTasks>(json!([
         {
             "id": "01".repeat(32), "name": "web-1", "service": "web", "node": "a", "node_answers": true,
-            "networks": ["blue", "red"], "addresses": ["10.1.0.2", "10.1.0.3"], "state": "running",
+            "networks": ["blue", "red"], "addresses": ["10.1.0.2", "10.1.0.3"], "state": "running", "ports": [],
         },
         {
             "id": "02".repeat(32), "name": "web-2", "service": "web", "node": "b", "node_answers": true,
-            "networks": ["blue"], "addresses": ["10.1.0.4"], "state": "starting",
+            "networks": ["blue"], "addresses": ["10.1.0.4"], "state": "starting", "ports": [],
             "error": "health check http 80/: status 400",
         },
     ]));

@@ -432,10 +432,8 @@ pub(super) fn service(found: ServiceReply) -> EngineService {
 
 fn protocol_named(name: &str) -> Option<Protocol> {
     match name {
-        "udp" => Some(Protocol::Udp),
-        "sctp" => Some(Protocol::Sctp),
-        "tcp" | "" => Some(Protocol::Tcp),
-        _ => None,
+        "" => Some(Protocol::Tcp),
+        name => name.parse().ok(),
     }
 }
 

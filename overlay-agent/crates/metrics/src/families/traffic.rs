@@ -219,13 +219,7 @@ fn task_states(tasks: &BTreeMap<(String, TaskState), u64>) -> Family {
     let first_omitted = services.into_iter().nth(LIMIT);
     let is_shown = |service: &String| first_omitted.is_none_or(|omitted| service < omitted);
     for ((service, state), count) in tasks.iter().filter(|((service, _), _)| is_shown(service)) {
-        let state = match state {
-            TaskState::Starting => "starting",
-            TaskState::Running => "running",
-            TaskState::Unhealthy => "unhealthy",
-            TaskState::Draining => "draining",
-        };
-        let labels = [("service", service.clone()), ("state", state.to_owned())];
+        let labels = [("service", service.clone()), ("state", state.to_string())];
         family.add(labels, *count);
     }
     family
