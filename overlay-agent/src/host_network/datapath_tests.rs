@@ -122,6 +122,12 @@ fn remove_filters(host: &Host) -> usize {
     bpf::remove_filters(host.run_dir(), &mut *KernelTraffic::open().unwrap()).unwrap()
 }
 
+fn has_clsact(socket: &mut Socket, ifindex: u32) -> bool {
+    let all = socket.disciplines().unwrap();
+    all.iter()
+        .any(|it| it.ifindex == ifindex && it.kind == "clsact")
+}
+
 #[test]
 #[ignore = "needs root"]
 fn the_kernel_does_what_a_data_plane_must() {
@@ -322,7 +328,7 @@ fn another_attach_mode_replaces_the_first_one() {
                 .unwrap()
                 .is_empty()
         );
-        assert!(!socket.has_clsact(host.ifindex).unwrap(), "we added it");
+        assert!(!has_clsact(&mut socket, host.ifindex), "we added it");
         assert!(datapath.is_attached(host.hook()).unwrap());
 
         let mut datapath = host.load(Attach::Clsact, LIMITS);
@@ -345,10 +351,7 @@ fn a_qdisc_that_others_use_stays() {
 
         assert_eq!(remove_filters(host), 1);
 
-        assert!(
-            socket.has_clsact(host.ifindex).unwrap(),
-            "we did not add it"
-        );
+        assert!(has_clsact(&mut socket, host.ifindex), "we did not add it");
     });
 }
 

@@ -53,7 +53,9 @@ impl Manager {
         let votes = self.votes(node);
         let issue = |state: &State| {
             if votes {
-                trust::certify_voter(state, node, &csr, now)
+                // A node that votes gets a manager's certificate, whatever its new role is.
+                let known = (state.trust().ok_or(Denial::NoSwarm)?, state.times());
+                trust::issue(known, &csr, node, Role::Manager, now).map_err(Denial::Trust)
             } else {
                 trust::renew(state, (node, votes), &csr, now)
             }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use ipnet::IpNet;
-use overlay_model::{NetworkId, NodeId, Role, chain};
+use overlay_model::{NetworkId, NodeId, chain};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
@@ -147,9 +147,7 @@ fn hosts(state: &State) -> Vec<IpNet> {
 /// Every manager that is part of the cluster, with its address.
 pub(super) fn managers(state: &State) -> BTreeMap<NodeId, SocketAddr> {
     state
-        .nodes()
-        .filter(|node| node.is_present())
-        .filter(|node| node.member.role == Role::Manager)
+        .managers()
         .map(|node| (node.member.id, node.member.control))
         .collect()
 }

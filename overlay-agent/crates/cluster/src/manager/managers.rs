@@ -248,11 +248,7 @@ impl Manager {
     }
 
     fn addresses(state: &State) -> Vec<SocketAddr> {
-        let managers = state
-            .nodes()
-            .filter(|node| node.is_present())
-            .filter(|node| node.member.role == Role::Manager);
-        managers.map(|node| node.member.control).collect()
+        state.managers().map(|node| node.member.control).collect()
     }
 }
 

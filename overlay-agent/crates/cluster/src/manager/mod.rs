@@ -36,7 +36,7 @@ use tokio::{
     time::Instant,
 };
 pub use trust::TrustError;
-pub(crate) use trust::certificate;
+pub(crate) use trust::issue;
 
 use super::{
     client::Client,

@@ -45,17 +45,17 @@ pub(super) fn bundle(trust: &Trust) -> Result<TrustBundle, TrustError> {
 
 /// A certificate of the authority that signs now.
 #[derive(Debug)]
-pub(super) struct Issued {
+pub(crate) struct Issued {
     /// In PEM.
-    pub(super) certificate: String,
+    pub(crate) certificate: String,
     /// The roots to trust from now on.
-    pub(super) bundle: TrustBundle,
+    pub(crate) bundle: TrustBundle,
     /// The authority's name.
     pub(super) authority: String,
 }
 
 /// A certificate for the key of `csr`. `now` is in seconds since 1970.
-pub(super) fn issue(
+pub(crate) fn issue(
     (trust, times): (&Trust, Times),
     csr: &str,
     node: NodeId,
@@ -100,34 +100,6 @@ pub(super) fn renew(
         .role;
     let role = if votes { Role::Manager } else { role };
     Ok(issue((trust, state.times()), csr, node, role, now)?)
-}
-
-/// A manager's certificate for a node that votes, whatever its new role is.
-pub(super) fn certify_voter(
-    state: &State,
-    node: NodeId,
-    csr: &str,
-    now: u64,
-) -> Result<Issued, Denial> {
-    let trust = state.trust().ok_or(Denial::NoSwarm)?;
-    Ok(issue(
-        (trust, state.times()),
-        csr,
-        node,
-        Role::Manager,
-        now,
-    )?)
-}
-
-/// A manager's certificate for the key of `csr`, and the roots to trust.
-pub(crate) fn certificate(
-    known: (&Trust, Times),
-    csr: &str,
-    node: NodeId,
-    now: u64,
-) -> Result<(String, TrustBundle), TrustError> {
-    let issued = issue(known, csr, node, Role::Manager, now)?;
-    Ok((issued.certificate, issued.bundle))
 }
 
 /// The end of a certificate in PEM, seconds since 1970.

@@ -13,7 +13,7 @@ use overlay_common::{
     cache::{LIFETIME, PORT_WORDS, port_bit},
 };
 
-use super::{Error, Pins, maps::open};
+use super::{Error, Pins, error, maps::open};
 
 pub(super) struct Cache {
     epochs: Array<MapData, u32>,
@@ -93,9 +93,5 @@ fn renew(epochs: &mut Array<MapData, u32>) -> Result<(), Error> {
 }
 
 pub(super) fn failed(map: &'static str) -> impl FnOnce(MapError) -> Error {
-    move |source| Error::Map {
-        operation: "write",
-        map,
-        source,
-    }
+    error::failed("write", map)
 }

@@ -19,7 +19,7 @@ use overlay_common::{
 use overlay_model::Limits;
 
 use super::{
-    Error, Pins, flows,
+    Error, Pins, error, flows,
     load::program_name,
     maps::{open, visit_bytes},
     spec::{self, MapSpec},
@@ -189,11 +189,7 @@ fn memory_of(fd: i32) -> Option<u64> {
 }
 
 fn failed(map: &'static str) -> impl FnOnce(aya::maps::MapError) -> Error {
-    move |source| Error::Map {
-        operation: "read",
-        map,
-        source,
-    }
+    error::failed("read", map)
 }
 
 #[cfg(test)]

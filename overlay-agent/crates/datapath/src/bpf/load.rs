@@ -4,7 +4,6 @@ use std::{collections::HashMap, panic, path::Path, thread};
 
 use aya::{
     Ebpf, EbpfLoader, VerifierLogLevel,
-    maps::MapInfo,
     pin::PinError,
     programs::{
         CgroupSock, CgroupSockAddr, Program as InObject, ProgramError, SchedClassifier, Xdp,
@@ -179,12 +178,7 @@ fn open(
         .load(&object::read()?)
         .map_err(|source| Error::Object { source })?;
     for spec in &specs {
-        let info = MapInfo::from_pin(pins.map(spec.name)).map_err(|source| Error::Map {
-            operation: "open",
-            map: spec.name,
-            source,
-        })?;
-        spec.check(&info)?;
+        spec.check(&pins.map_info(spec.name)?)?;
     }
     object::show_log(&mut ebpf);
     Ok(ebpf)

@@ -175,19 +175,11 @@ where
     MapData::from_pin(pins.map(map))
         .and_then(Map::from_map_data)
         .and_then(M::try_from)
-        .map_err(|source| Error::Map {
-            operation: "open",
-            map,
-            source,
-        })
+        .map_err(error::failed("open", map))
 }
 
 fn failed(operation: &'static str, table: Table) -> impl FnOnce(MapError) -> Error {
-    move |source| Error::Map {
-        operation,
-        map: map_name(table),
-        source,
-    }
+    error::failed(operation, map_name(table))
 }
 
 /// Visits all entries of a pinned hash or array, as bytes.

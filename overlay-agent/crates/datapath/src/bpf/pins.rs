@@ -36,6 +36,7 @@ use tracing::{info, warn};
 
 use super::{
     Error,
+    error::failed,
     spec::{self, MapSpec},
 };
 use crate::control::{Hook, Program};
@@ -102,6 +103,10 @@ impl Pins {
 
     pub(super) fn map(&self, name: &str) -> PathBuf {
         self.maps().join(name)
+    }
+
+    pub(super) fn map_info(&self, name: &'static str) -> Result<MapInfo, Error> {
+        MapInfo::from_pin(self.map(name)).map_err(failed("open", name))
     }
 
     pub(super) fn program(&self, name: &str) -> PathBuf {
@@ -184,11 +189,7 @@ impl Pins {
             if !path.exists() {
                 return None;
             }
-            let info = MapInfo::from_pin(&path).map_err(|source| Error::Map {
-                operation: "open",
-                map: map.name,
-                source,
-            });
+            let info = self.map_info(map.name);
             let error = info.and_then(|info| map.check(&info)).err()?;
             Some((path, error))
         });
@@ -226,7 +227,7 @@ impl Pins {
 
     /// Whether this generation has a map with the present definition and layout.
     fn has_same(&self, map: &MapSpec) -> bool {
-        let info = MapInfo::from_pin(self.map(map.name));
+        let info = self.map_info(map.name);
         self.has_layout_of(map) && info.is_ok_and(|info| map.check(&info).is_ok())
     }
 

@@ -2,12 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use aya::{
-    maps::MapInfo,
-    programs::{
-        CgroupSock, CgroupSockAddr, CgroupSockAttachType, ProgramError, ProgramInfo,
-        SchedClassifier, Xdp, cgroup_sock_addr::CgroupSockAddrAttachType,
-    },
+use aya::programs::{
+    CgroupSock, CgroupSockAddr, CgroupSockAttachType, ProgramError, ProgramInfo, SchedClassifier,
+    Xdp, cgroup_sock_addr::CgroupSockAddrAttachType,
 };
 use aya_obj::programs::XdpAttachType;
 use overlay_common::abi::{map, program};
@@ -174,12 +171,7 @@ fn fingerprint(
         hash.write(&id.to_ne_bytes());
     }
     for map in map::ALL {
-        let info = MapInfo::from_pin(pins.map(map)).map_err(|source| Error::Map {
-            operation: "open",
-            map,
-            source,
-        })?;
-        hash.write(&info.id().to_ne_bytes());
+        hash.write(&pins.map_info(map)?.id().to_ne_bytes());
     }
     Ok(hash.text())
 }

@@ -12,7 +12,7 @@ use overlay_common::{
     socket::{OriginalDestination, OriginalDestinationKey},
 };
 
-use super::{Error, Pins, maps::open};
+use super::{Error, Pins, error::failed, maps::open};
 
 /// A socket that was redirected to a task.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -40,11 +40,11 @@ impl RedirectedSockets {
     pub fn redirected_to(&self, backends: &BTreeSet<u32>) -> Result<Vec<RedirectedSocket>, Error> {
         let mut sockets = Vec::new();
         for key in self.table.keys() {
-            let key = key.map_err(failed("list"))?;
+            let key = key.map_err(failed("list", map::ORIGINAL_DESTINATION))?;
             let original = match self.table.get(&key, 0) {
                 Ok(original) => original,
                 Err(MapError::KeyNotFound) => continue,
-                Err(error) => return Err(failed("read")(error)),
+                Err(error) => return Err(failed("read", map::ORIGINAL_DESTINATION)(error)),
             };
             if backends.contains(&original.backend) {
                 sockets.push(RedirectedSocket {
@@ -55,13 +55,5 @@ impl RedirectedSockets {
             }
         }
         Ok(sockets)
-    }
-}
-
-fn failed(operation: &'static str) -> impl FnOnce(MapError) -> Error {
-    move |source| Error::Map {
-        operation,
-        map: map::ORIGINAL_DESTINATION,
-        source,
     }
 }

@@ -28,7 +28,7 @@ use overlay_common::{
 };
 use overlay_model::{Limits, UnderlayRoute};
 
-use super::{Error, maps::table_spec, processors, table_map::TableMap};
+use super::{Error, error::failed, maps::table_spec, processors, table_map::TableMap};
 use crate::control::Table;
 
 /// Entries of `LISTENER` for each one of `ENDPOINT`.
@@ -135,11 +135,7 @@ impl MapSpec {
 
     /// Fails unless the map has this definition.
     pub(super) fn check(&self, info: &MapInfo) -> Result<(), Error> {
-        let kind = info.map_type().map_err(|source| Error::Map {
-            operation: "inspect",
-            map: self.name,
-            source,
-        })?;
+        let kind = info.map_type().map_err(failed("inspect", self.name))?;
         let mismatch = |what, actual: String, expected: String| Error::Mismatch {
             map: self.name,
             what,

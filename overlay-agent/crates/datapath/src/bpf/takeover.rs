@@ -21,7 +21,7 @@ use tracing::{info, warn};
 
 use super::{
     Error, Pins,
-    error::map_errno,
+    error::{failed, map_errno},
     flows::earlier,
     spec::{self, MapSpec},
     syscall::{ByteMap, Write},
@@ -128,11 +128,7 @@ fn copy_map(spec: &MapSpec, from: &Pins, to: &Pins) -> Result<Copied, Error> {
     match copy() {
         // The earlier release had no such map.
         Err(error) if map_errno(&error) == Some(libc::ENOENT) => Ok(Copied::default()),
-        copied => copied.map_err(|source| Error::Map {
-            operation: "migrate the entries of",
-            map: spec.name,
-            source,
-        }),
+        copied => copied.map_err(failed("migrate the entries of", spec.name)),
     }
 }
 

@@ -102,7 +102,7 @@ fn remedy(source: &io::Error) -> &'static str {
 
 /// A failure before it is known which operation on which object failed.
 #[derive(Debug)]
-pub(super) enum Failure {
+pub(crate) enum Failure {
     Refused {
         remark: Option<String>,
         source: io::Error,

@@ -7,15 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use netlink_packet_core::{NetlinkPayload, NetlinkSerializable, parse_u32};
+use netlink_packet_core::parse_u32;
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage, link::LinkMessage};
 
-use super::{Error, Link, LinkFlags, Socket};
+use super::{Error, Link, LinkFlags, Socket, message::Encoded};
 
 const RTM_GETSTATS: u16 = 94;
-
-/// `struct if_stats_msg`: the family, then the index and the kinds of statistics, four bytes each.
-const HEADER_LENGTH: usize = 12;
 
 /// The bit of `IFLA_STATS_AF_SPEC`. The kernel wants one kind at least, and this one is empty without MPLS.
 const FEWEST_STATISTICS: u32 = 1 << 4;
@@ -51,7 +48,7 @@ impl Socket {
     pub fn interfaces(&mut self) -> Result<Vec<Interface>, Error> {
         let index = |payload: &[u8]| parse_u32(payload.get(4..8).unwrap_or_default()).map(Some);
         let indexes = self
-            .dump(&GetStatistics, index)
+            .dump(&statistics(), index)
             .map_err(|failure| failure.during("list", "interfaces"))?;
         Ok(self
             .interfaces_at(indexes.into_iter().collect())?
@@ -108,30 +105,12 @@ impl Socket {
 }
 
 /// The cheapest request that lists the index of every interface.
-#[derive(Clone)]
-struct GetStatistics;
-
-impl NetlinkSerializable for GetStatistics {
-    fn message_type(&self) -> u16 {
-        RTM_GETSTATS
-    }
-
-    fn buffer_len(&self) -> usize {
-        HEADER_LENGTH
-    }
-
-    fn serialize(&self, buffer: &mut [u8]) {
-        buffer.copy_from_slice(
-            [0, 0, FEWEST_STATISTICS]
-                .map(u32::to_ne_bytes)
-                .as_flattened(),
-        );
-    }
-}
-
-impl From<GetStatistics> for NetlinkPayload<GetStatistics> {
-    fn from(message: GetStatistics) -> Self {
-        Self::InnerMessage(message)
+fn statistics() -> Encoded {
+    // `struct if_stats_msg`: the family, then the index and the kinds of statistics, four bytes each.
+    Encoded {
+        kind: RTM_GETSTATS,
+        header: [0; 4],
+        attributes: [0, FEWEST_STATISTICS].map(u32::to_ne_bytes).concat(),
     }
 }
 

@@ -88,12 +88,7 @@ impl Outcome {
                 .ok_or("acknowledgement does not include the request")?;
             (parse_u32(length)? as usize).next_multiple_of(4)
         };
-        for attribute in attributes(payload, CODE_LENGTH + quote) {
-            let (kind, value) = attribute?;
-            if kind == NLMSGERR_ATTR_MSG {
-                verdict.remark = Some(text(value));
-            }
-        }
+        verdict.remark = find(payload, CODE_LENGTH + quote, NLMSGERR_ATTR_MSG)?.map(text);
         Ok(verdict)
     }
 }
@@ -129,7 +124,7 @@ pub(super) fn find(
     Ok(None)
 }
 
-/// A request of generic netlink or netfilter, for which there are no typed messages.
+/// A request for which there is no typed message, such as those of generic netlink and netfilter.
 #[derive(Clone)]
 pub(super) struct Encoded {
     pub(super) kind: u16,

@@ -41,6 +41,7 @@ mod veth;
 mod vxlan;
 mod watch;
 
+pub(crate) use self::error::Failure;
 pub use self::{
     address::InterfaceAddress,
     conntrack::{Connection, Conntrack, Selection},

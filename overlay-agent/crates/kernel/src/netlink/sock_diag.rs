@@ -1,50 +1,30 @@
 //! Lists the connected sockets of a namespace and closes them, whatever process owns them
 //! (`include/uapi/linux/sock_diag.h`, `inet_diag.h`).
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 
-use netlink_packet_core::{DecodeError, NetlinkPayload, NetlinkSerializable, parse_u16_be};
+use netlink_packet_core::Parseable as _;
+use netlink_packet_sock_diag::{
+    AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP, SockDiagDestroy, SockDiagMessage,
+    inet::{ExtensionFlags, InetRequest, InetResponseHeader, SocketId, StateFlags},
+};
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 use nix::libc;
 
 use super::{Error, Namespace, Socket, error::Failure};
 
-/// `SOCK_DIAG_BY_FAMILY` and `SOCK_DESTROY`.
-const LIST: u16 = 20;
-const DESTROY: u16 = 21;
-
-/// `AF_INET` and `AF_INET6`.
-const INET: u8 = 2;
-const INET6: u8 = 10;
-
-/// Length of `struct inet_diag_req_v2`, and of `struct inet_diag_sockid` at its end.
-const REQUEST_LENGTH: usize = 56;
-const ID_LENGTH: usize = 48;
-/// Offset of the cookie in it.
-const COOKIE_AT: usize = 40;
-
 /// What is listed, for error messages.
 const LISTED: &str = "the namespace's sockets";
 
-/// Offset of the socket's identity in `struct inet_diag_msg`.
-const ID_AT: usize = 4;
-
 /// All TCP states in which a peer may still wait; a connected UDP socket counts as established. Without `SYN_RECV`:
 /// such a request is not yet a socket of a process.
-const STATES: u32 = 1 << ESTABLISHED
-    | 1 << SYN_SENT
-    | 1 << FIN_WAIT1
-    | 1 << FIN_WAIT2
-    | 1 << CLOSE_WAIT
-    | 1 << LAST_ACK
-    | 1 << CLOSING;
-const ESTABLISHED: u32 = 1;
-const SYN_SENT: u32 = 2;
-const FIN_WAIT1: u32 = 4;
-const FIN_WAIT2: u32 = 5;
-const CLOSE_WAIT: u32 = 8;
-const LAST_ACK: u32 = 9;
-const CLOSING: u32 = 11;
+const STATES: StateFlags = StateFlags::ESTABLISHED
+    .union(StateFlags::SYN_SENT)
+    .union(StateFlags::FIN_WAIT1)
+    .union(StateFlags::FIN_WAIT2)
+    .union(StateFlags::CLOSE_WAIT)
+    .union(StateFlags::LAST_ACK)
+    .union(StateFlags::CLOSING);
 
 /// A protocol whose sockets can be closed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash)]
@@ -71,13 +51,6 @@ pub struct Conversation {
 #[derive(Debug)]
 pub struct SocketDiagnosis {
     socket: Socket,
-}
-
-/// A socket with the identity by which the kernel finds it again.
-struct Found {
-    conversation: Conversation,
-    family: u8,
-    id: [u8; ID_LENGTH],
 }
 
 impl SocketDiagnosis {
@@ -113,12 +86,16 @@ impl SocketDiagnosis {
         is_wanted: impl Fn(&Conversation) -> bool,
     ) -> Result<usize, Error> {
         let mut count = 0;
-        for family in [INET, INET6] {
-            let found = self
-                .list(transport, family)
-                .map_err(|failure| failure.during("list", LISTED))?;
-            for found in found.iter().filter(|found| is_wanted(&found.conversation)) {
-                count += usize::from(self.destroy(found)?);
+        for family in [SocketId::new_v4(), SocketId::new_v6()] {
+            let found = match self.list(transport, family) {
+                // If the kernel cannot list the sockets of a family or protocol, there are none to close.
+                Err(failure) if is_missing(&failure) => continue,
+                found => found.map_err(|failure| failure.during("list", LISTED))?,
+            };
+            for id in found {
+                if is_wanted(&conversation(transport, &id)) {
+                    count += usize::from(self.destroy(transport, id)?);
+                }
             }
         }
         Ok(count)
@@ -126,87 +103,68 @@ impl SocketDiagnosis {
 
     /// Whether a TCP connection with these ends is open.
     pub fn is_open(&mut self, local: SocketAddr, peer: SocketAddr) -> Result<bool, Error> {
-        let message = Message::find(Transport::Tcp, local, peer);
+        let found = self.find(Transport::Tcp, local, peer)?;
         // The kernel may answer with a listener.
-        let is_open = |payload: &[u8]| {
-            Ok(payload
-                .get(1)
-                .is_some_and(|state| STATES.wrapping_shr((*state).into()) & 1 != 0))
-        };
-        match self.socket.find(message, 0, is_open) {
-            Err(failure) if is_missing(&failure) => Ok(false),
-            found => Ok(found.map_err(|failure| failure.during("find", "a socket"))? == Some(true)),
-        }
+        Ok(found.is_some_and(|it| STATES.bits().wrapping_shr(it.state.into()) & 1 != 0))
     }
 
     /// Whether a socket that is bound to exactly this address takes new clients. Unlike a list, this visits no other sockets.
     pub fn has_server(&mut self, transport: Transport, address: SocketAddr) -> Result<bool, Error> {
         let client = SocketAddr::new(address.ip(), 0);
-        let message = match transport {
-            Transport::Tcp => Message::find(transport, address, client),
-            Transport::Udp => Message::find(transport, client, address),
+        let found = match transport {
+            Transport::Tcp => self.find(transport, address, client)?,
+            Transport::Udp => self.find(transport, client, address)?,
         };
-        let is_there = |payload: &[u8]| {
-            Ok(decode(transport, payload)?.is_some_and(|it| it.conversation.local == address))
-        };
-        match self.socket.find(message, 0, is_there) {
-            Err(failure) if is_missing(&failure) => Ok(false),
-            found => Ok(found.map_err(|failure| failure.during("find", "a socket"))? == Some(true)),
-        }
+        Ok(found.is_some_and(|it| conversation(transport, &it.socket_id).local == address))
     }
 
     /// Whether the kernel can close sockets, tested with one that does not exist.
     pub fn can_end(&mut self) -> Result<bool, Error> {
-        match self.ask(Transport::Tcp, INET) {
+        match self.list(Transport::Tcp, SocketId::new_v4()) {
             Err(failure) if is_missing(&failure) => return Ok(false),
             Err(failure) => return Err(failure.during("list", LISTED)),
             Ok(_) => {}
         }
-        let nobody = SocketAddr::from(([0, 0, 0, 0], 0));
-        let found = Found {
-            conversation: Conversation {
-                transport: Transport::Tcp,
-                cookie: 0,
-                local: nobody,
-                peer: nobody,
-            },
-            family: INET,
-            id: [0; ID_LENGTH],
-        };
-        match self.destroy(&found) {
+        match self.destroy(Transport::Tcp, SocketId::new_v4()) {
             Ok(_) => Ok(true),
             Err(error) if error.is_unsupported() => Ok(false),
             Err(error) => Err(error),
         }
     }
 
-    /// If the kernel cannot list the sockets of a family or protocol, there are none to close.
-    fn list(&mut self, transport: Transport, family: u8) -> Result<Vec<Found>, Failure> {
-        match self.ask(transport, family) {
-            Err(failure) if is_missing(&failure) => Ok(Vec::new()),
-            listed => listed,
+    /// The sockets of the family that the addresses in `like` have.
+    fn list(&mut self, transport: Transport, like: SocketId) -> Result<Vec<SocketId>, Failure> {
+        self.socket.dump(&request(transport, like), |payload| {
+            Ok(Some(InetResponseHeader::parse(payload)?.socket_id))
+        })
+    }
+
+    /// Asks for one socket. The source is its own end for TCP, but its peer for UDP (`udp_dump_one` in the kernel).
+    fn find(
+        &mut self,
+        transport: Transport,
+        source: SocketAddr,
+        destination: SocketAddr,
+    ) -> Result<Option<InetResponseHeader>, Error> {
+        let id = SocketId {
+            source_port: source.port(),
+            destination_port: destination.port(),
+            source_address: source.ip(),
+            destination_address: destination.ip(),
+            interface_id: 0,
+            // `INET_DIAG_NOCOOKIE`.
+            cookie: [0xff; 8],
+        };
+        let message = request(transport, id);
+        match self.socket.find(message, 0, InetResponseHeader::parse) {
+            Err(failure) if is_missing(&failure) => Ok(None),
+            found => found.map_err(|failure| failure.during("find", "a socket")),
         }
     }
 
-    fn ask(&mut self, transport: Transport, family: u8) -> Result<Vec<Found>, Failure> {
-        let message = Message {
-            kind: LIST,
-            transport,
-            family,
-            id: [0; ID_LENGTH],
-        };
-        let decode = |payload: &[u8]| decode(transport, payload);
-        self.socket.dump(&message, decode)
-    }
-
     /// Closes one socket; returns false if it was closed already.
-    fn destroy(&mut self, found: &Found) -> Result<bool, Error> {
-        let message = Message {
-            kind: DESTROY,
-            transport: found.conversation.transport,
-            family: found.family,
-            id: found.id,
-        };
+    fn destroy(&mut self, transport: Transport, id: SocketId) -> Result<bool, Error> {
+        let message = SockDiagDestroy::new(request(transport, id));
         let destroyed = self
             .socket
             .change(message, 0)
@@ -224,113 +182,32 @@ fn is_missing(failure: &Failure) -> bool {
     matches!(failure, Failure::Refused { source, .. } if source.raw_os_error() == Some(libc::ENOENT))
 }
 
-/// `struct inet_diag_req_v2`.
-#[derive(Clone)]
-struct Message {
-    kind: u16,
-    transport: Transport,
-    family: u8,
-    id: [u8; ID_LENGTH],
+fn request(transport: Transport, socket_id: SocketId) -> SockDiagMessage {
+    let is_ipv4 = socket_id.source_address.is_ipv4();
+    SockDiagMessage::InetRequest(InetRequest {
+        family: if is_ipv4 { AF_INET } else { AF_INET6 },
+        protocol: match transport {
+            Transport::Tcp => IPPROTO_TCP,
+            Transport::Udp => IPPROTO_UDP,
+        },
+        extensions: ExtensionFlags::empty(),
+        states: STATES,
+        socket_id,
+    })
 }
 
-impl Message {
-    /// Asks for one socket. The source is its own end for TCP, but its peer for UDP (`udp_dump_one` in the kernel).
-    fn find(transport: Transport, source: SocketAddr, destination: SocketAddr) -> Self {
-        let mut id = [0; ID_LENGTH];
-        for (end, port, address) in [(source, 0, 4), (destination, 2, 20)] {
-            id[port..][..2].copy_from_slice(&end.port().to_be_bytes());
-            match end.ip() {
-                IpAddr::V4(ip) => id[address..][..4].copy_from_slice(&ip.octets()),
-                IpAddr::V6(ip) => id[address..][..16].copy_from_slice(&ip.octets()),
-            }
-        }
-        // `INET_DIAG_NOCOOKIE`.
-        id[COOKIE_AT..].fill(0xff);
-        Self {
-            kind: LIST,
-            transport,
-            family: if source.is_ipv4() { INET } else { INET6 },
-            id,
-        }
-    }
-}
-
-impl NetlinkSerializable for Message {
-    fn message_type(&self) -> u16 {
-        self.kind
-    }
-
-    fn buffer_len(&self) -> usize {
-        REQUEST_LENGTH
-    }
-
-    fn serialize(&self, buffer: &mut [u8]) {
-        let (head, id) = buffer.split_at_mut(REQUEST_LENGTH - ID_LENGTH);
-        let [states_a, states_b, states_c, states_d] = STATES.to_ne_bytes();
-        head.copy_from_slice(&[
-            self.family,
-            self.transport.number(),
-            0,
-            0,
-            states_a,
-            states_b,
-            states_c,
-            states_d,
-        ]);
-        id.copy_from_slice(&self.id);
-    }
-}
-
-impl From<Message> for NetlinkPayload<Message> {
-    fn from(message: Message) -> Self {
-        Self::InnerMessage(message)
-    }
-}
-
-impl Transport {
-    fn number(self) -> u8 {
-        match self {
-            Self::Tcp => 6,
-            Self::Udp => 17,
-        }
-    }
-}
-
-/// Reads a `struct inet_diag_msg`: family, state, timer and retransmissions, a byte each, then the identity:
-/// ports, addresses in four words each, interface and cookie.
-fn decode(transport: Transport, payload: &[u8]) -> Result<Option<Found>, DecodeError> {
-    let family = *payload.first().ok_or("missing socket family")?;
-    let id = payload
-        .get(ID_AT..ID_AT + ID_LENGTH)
-        .and_then(|id| <[u8; ID_LENGTH]>::try_from(id).ok())
-        .ok_or("missing socket ID")?;
-    let end = |port: usize, address: usize| -> Result<SocketAddr, DecodeError> {
-        let port = parse_u16_be(&id[port..port + 2])?;
-        let bytes = &id[address..address + 16];
-        let address = if family == INET {
-            <[u8; 4]>::try_from(&bytes[..4]).map(IpAddr::from)
-        } else {
-            <[u8; 16]>::try_from(bytes).map(|bytes| Ipv6Addr::from(bytes).to_canonical())
-        };
-        let address = address.map_err(|_never| DecodeError::from("truncated socket address"))?;
-        Ok(SocketAddr::new(address, port))
-    };
-    let conversation = Conversation {
+fn conversation(transport: Transport, id: &SocketId) -> Conversation {
+    Conversation {
         transport,
-        cookie: cookie(&id),
-        local: end(0, 4)?,
-        peer: end(2, 20)?,
-    };
-    Ok(Some(Found {
-        conversation,
-        family,
-        id,
-    }))
+        cookie: cookie(id),
+        local: SocketAddr::new(id.source_address.to_canonical(), id.source_port),
+        peer: SocketAddr::new(id.destination_address.to_canonical(), id.destination_port),
+    }
 }
 
 /// The cookie at the end of a `struct inet_diag_sockid`: two words, the lower one first.
-fn cookie(id: &[u8; ID_LENGTH]) -> u64 {
-    let (words, _) = id[COOKIE_AT..].as_chunks();
+fn cookie(id: &SocketId) -> u64 {
+    let (words, _) = id.cookie.as_chunks();
     let high_first = words.iter().rev();
     high_first.fold(0, |cookie, word| {
         cookie << 32 | u64::from(u32::from_ne_bytes(*word))
@@ -341,7 +218,7 @@ fn cookie(id: &[u8; ID_LENGTH]) -> u64 {
 mod tests {
     use std::{
         io::{ErrorKind, Read as _},
-        net::{TcpListener, TcpStream, UdpSocket},
+        net::{IpAddr, TcpListener, TcpStream, UdpSocket},
     };
 
     use super::*;

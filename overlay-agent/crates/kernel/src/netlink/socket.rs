@@ -17,6 +17,7 @@ use nix::{
     },
 };
 use tracing::debug;
+use zeroize::{Zeroize as _, Zeroizing};
 
 use super::{
     Error, Namespace,
@@ -55,7 +56,7 @@ impl Socket {
     }
 
     /// Opens a socket of another netlink protocol in the calling thread's network namespace.
-    pub(super) fn open_for(protocol: isize) -> Result<Self, Failure> {
+    pub(crate) fn open_for(protocol: isize) -> Result<Self, Failure> {
         Ok(Self {
             kernel: connect(protocol)?,
             sequence: 0,
@@ -70,9 +71,23 @@ impl Socket {
 
     /// Changes something. `flags` are added to the usual ones.
     pub(super) fn change<M: Request>(&mut self, message: M, flags: u16) -> Result<(), Failure> {
+        self.submit(&mut NetlinkMessage::<M>::from(message), flags)
+    }
+
+    /// The same, but the caller keeps the message, and can wipe it.
+    pub(crate) fn submit<M: Request>(
+        &mut self,
+        message: &mut NetlinkMessage<M>,
+        flags: u16,
+    ) -> Result<(), Failure> {
         let request = self.send(message, NLM_F_ACK | flags)?;
         self.receive(&request, |_echo| Ok(()))
             .map(|_is_consistent| ())
+    }
+
+    /// Overwrites what is left of earlier answers.
+    pub(crate) fn wipe(&mut self) {
+        self.buffer.as_mut_slice().zeroize();
     }
 
     /// Requests one object.
@@ -86,14 +101,14 @@ impl Socket {
     }
 
     /// Requests one object for which the kernel may report success without sending it.
-    pub(super) fn find<T, M: Request>(
+    pub(crate) fn find<T, M: Request>(
         &mut self,
         message: M,
         flags: u16,
         decode: impl Fn(&[u8]) -> Result<T, DecodeError>,
     ) -> Result<Option<T>, Failure> {
         let mut answer = None;
-        let request = self.send(message, NLM_F_ACK | flags)?;
+        let request = self.send(&mut NetlinkMessage::<M>::from(message), NLM_F_ACK | flags)?;
         self.receive(&request, |payload| {
             answer = Some(decode(payload)?);
             Ok(())
@@ -102,14 +117,14 @@ impl Socket {
     }
 
     /// Requests all objects; `decode` returns `None` for those that the caller does not need.
-    pub(super) fn dump<T, M: Request + Clone>(
+    pub(crate) fn dump<T, M: Request + Clone>(
         &mut self,
         message: &M,
         decode: impl Fn(&[u8]) -> Result<Option<T>, DecodeError>,
     ) -> Result<Vec<T>, Failure> {
         for _attempt in 0..DUMP_ATTEMPTS {
             let mut answers = Vec::new();
-            let request = self.send(message.clone(), NLM_F_DUMP)?;
+            let request = self.send(&mut NetlinkMessage::<M>::from(message.clone()), NLM_F_DUMP)?;
             let is_consistent = self.receive(&request, |payload| {
                 answers.extend(decode(payload)?);
                 Ok(())
@@ -121,13 +136,17 @@ impl Socket {
         Err(Failure::Inconsistent)
     }
 
-    fn send<M: Request>(&mut self, message: M, flags: u16) -> Result<Pending, Failure> {
+    fn send<M: Request>(
+        &mut self,
+        message: &mut NetlinkMessage<M>,
+        flags: u16,
+    ) -> Result<Pending, Failure> {
         self.sequence = self.sequence.wrapping_add(1);
-        let mut message: NetlinkMessage<M> = NetlinkMessage::from(message);
         message.header.flags = NLM_F_REQUEST | flags;
         message.header.sequence_number = self.sequence;
         message.finalize();
-        let mut bytes = vec![0; message.buffer_len()];
+        // A request to xfrm may carry a key.
+        let mut bytes = Zeroizing::new(vec![0; message.buffer_len()]);
         message.serialize(&mut bytes);
         retry_interrupted(|| self.kernel.send(&bytes, 0))?;
         Ok(Pending {
@@ -178,7 +197,7 @@ impl Socket {
 }
 
 /// A message that can be sent as a request.
-pub(super) trait Request: NetlinkSerializable + Into<NetlinkPayload<Self>> {}
+pub(crate) trait Request: NetlinkSerializable + Into<NetlinkPayload<Self>> {}
 
 impl<M: NetlinkSerializable + Into<NetlinkPayload<M>>> Request for M {}
 

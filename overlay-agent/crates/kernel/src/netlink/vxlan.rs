@@ -20,7 +20,7 @@ const IFLA_VXLAN_COLLECT_METADATA: u16 = 25;
 
 /// The settings of a vxlan device, as far as they matter here. Requested and actual settings are equal unless they
 /// were changed later.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "each is one attribute of the device"
@@ -91,16 +91,7 @@ impl VxlanSettings {
 
     pub(super) fn decode(data: &[u8]) -> Result<Self, DecodeError> {
         let flag = |value: &[u8]| parse_u8(value).map(|flag| flag != 0);
-        let mut settings = Self {
-            port: 0,
-            vni: 0,
-            is_external: false,
-            is_learning: false,
-            ttl: 0,
-            udp_checksum: false,
-            udp6_zero_checksum_sent: false,
-            udp6_zero_checksum_received: false,
-        };
+        let mut settings = Self::default();
         for attribute in attributes(data, 0) {
             let (kind, value) = attribute?;
             match kind {

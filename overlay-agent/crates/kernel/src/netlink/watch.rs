@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use super::{
     Error, Namespace,
     error::Failure,
-    message::{Message, Messages, attributes, find, mac, text},
+    message::{Message, Messages, find, mac, text},
 };
 
 /// Holds the notifications of some thousand interfaces that are created or deleted at once.
@@ -162,9 +162,8 @@ fn queue_changes(datagram: &[u8], pending: &mut VecDeque<Change>) {
 
 fn decode(message: &Message<'_>) -> Result<Option<Change>, DecodeError> {
     let index = |header, wanted| {
-        let mut all = attributes(message.payload, header).flatten();
-        let found = all.find(|(kind, _)| *kind == wanted);
-        found.map(|(_, value)| parse_u32(value)).transpose()
+        let found = find(message.payload, header, wanted)?;
+        found.map(parse_u32).transpose()
     };
     Ok(Some(match message.header.message_type {
         kind @ (libc::RTM_NEWLINK | libc::RTM_DELLINK) => {

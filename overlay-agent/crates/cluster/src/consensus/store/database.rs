@@ -152,31 +152,6 @@ impl Store {
         })
     }
 
-    /// `read` on a blocking thread.
-    pub(super) async fn read_async<R: Send + 'static>(
-        self: Arc<Self>,
-        look: impl FnOnce(&ReadTransaction) -> Result<R, redb::Error> + Send + 'static,
-    ) -> Result<R, StoreError> {
-        self.spawn_blocking(move |store| store.read(look)).await
-    }
-
-    /// `write` on a blocking thread.
-    pub(super) async fn write_async<R: Send + 'static>(
-        self: Arc<Self>,
-        change: impl FnOnce(&WriteTransaction) -> Result<R, redb::Error> + Send + 'static,
-    ) -> Result<R, StoreError> {
-        self.spawn_blocking(move |store| store.write(change)).await
-    }
-
-    /// `write_unsynced` on a blocking thread.
-    pub(super) async fn write_unsynced_async<R: Send + 'static>(
-        self: Arc<Self>,
-        change: impl FnOnce(&WriteTransaction) -> Result<R, redb::Error> + Send + 'static,
-    ) -> Result<R, StoreError> {
-        self.spawn_blocking(move |store| store.write_unsynced(change))
-            .await
-    }
-
     /// Runs `work` on a blocking thread.
     pub(crate) async fn spawn_blocking<R: Send + 'static>(
         self: Arc<Self>,

@@ -41,14 +41,14 @@ impl Epoch {
 
     /// Stores the epoch, once.
     pub(crate) async fn learn(&self, epoch: u64) -> Result<(), StoreError> {
-        Arc::clone(&self.store)
-            .write_async(move |transaction| {
-                transaction
-                    .open_table(META)?
-                    .insert(meta::EPOCH, &*encode(&epoch)?)?;
+        let save = move |store: &Store| {
+            store.write(|transaction| {
+                let epoch = encode(&epoch)?;
+                transaction.open_table(META)?.insert(meta::EPOCH, &*epoch)?;
                 Ok(())
             })
-            .await?;
+        };
+        Arc::clone(&self.store).spawn_blocking(save).await?;
         self.known.store(epoch, Ordering::Relaxed);
         Ok(())
     }

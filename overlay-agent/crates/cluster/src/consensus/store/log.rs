@@ -10,7 +10,7 @@ use openraft::{
     AnyError, LogState, OptionalSend, RaftLogReader, StorageIOError,
     storage::{LogFlushed, RaftLogStorage},
 };
-use redb::{ReadTransaction, ReadableTable};
+use redb::{ReadTransaction, ReadableTable, WriteTransaction};
 
 use super::{
     super::{
@@ -36,14 +36,22 @@ impl LogStore {
         Self { store }
     }
 
-    async fn single<T: Written + Send + 'static>(
+    /// Reads the store on a blocking thread.
+    async fn read<R: Send + 'static>(
         &self,
-        name: &'static str,
-    ) -> Result<Option<T>, StorageError> {
-        Arc::clone(&self.store)
-            .read_async(move |transaction| single(transaction, name))
-            .await
-            .map_err(|error| unreadable(&error))
+        look: impl FnOnce(&ReadTransaction) -> Result<R, redb::Error> + Send + 'static,
+    ) -> Result<R, StorageError> {
+        let reading = Arc::clone(&self.store).spawn_blocking(move |store| store.read(look));
+        reading.await.map_err(|error| unreadable(&error))
+    }
+
+    /// Changes the store on a blocking thread. Returns when the change is durable.
+    async fn write(
+        &self,
+        change: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error> + Send + 'static,
+    ) -> Result<(), StorageError> {
+        let writing = Arc::clone(&self.store).spawn_blocking(move |store| store.write(change));
+        writing.await.map_err(|error| unwritable(&error))
     }
 
     async fn entries(
@@ -52,23 +60,21 @@ impl LogStore {
         limit: usize,
     ) -> Result<Vec<Entry>, StorageError> {
         let vault = self.store.vault();
-        Arc::clone(&self.store)
-            .read_async(move |transaction| {
-                let mut entries = Vec::new();
-                let mut size = 0;
-                for item in transaction.open_table(LOG)?.range(range)? {
-                    let (index, bytes) = item?;
-                    let bytes = bytes.value();
-                    size += bytes.len();
-                    if size > limit && !entries.is_empty() {
-                        break;
-                    }
-                    entries.push(entry(&vault, index.value(), bytes)?);
+        self.read(move |transaction| {
+            let mut entries = Vec::new();
+            let mut size = 0;
+            for item in transaction.open_table(LOG)?.range(range)? {
+                let (index, bytes) = item?;
+                let bytes = bytes.value();
+                size += bytes.len();
+                if size > limit && !entries.is_empty() {
+                    break;
                 }
-                Ok(entries)
-            })
-            .await
-            .map_err(|error| unreadable(&error))
+                entries.push(entry(&vault, index.value(), bytes)?);
+            }
+            Ok(entries)
+        })
+        .await
     }
 }
 
@@ -140,15 +146,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
         let vault = self.store.vault();
-        Arc::clone(&self.store)
-            .read_async(move |transaction| {
-                Ok(LogState {
-                    last_purged_log_id: single(transaction, meta::PURGED)?,
-                    last_log_id: last_log_id(&vault, transaction)?,
-                })
+        self.read(move |transaction| {
+            Ok(LogState {
+                last_purged_log_id: single(transaction, meta::PURGED)?,
+                last_log_id: last_log_id(&vault, transaction)?,
             })
-            .await
-            .map_err(|error| unreadable(&error))
+        })
+        .await
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -157,17 +161,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
         let vote = encode(vote).map_err(|error| unencodable(&error))?;
-        Arc::clone(&self.store)
-            .write_async(move |transaction| {
-                transaction.open_table(META)?.insert(meta::VOTE, &*vote)?;
-                Ok(())
-            })
-            .await
-            .map_err(|error| unwritable(&error))
+        self.write(move |transaction| {
+            transaction.open_table(META)?.insert(meta::VOTE, &*vote)?;
+            Ok(())
+        })
+        .await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        self.single(meta::VOTE).await
+        self.read(|from| single(from, meta::VOTE)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
@@ -177,20 +179,22 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .transpose()
             .map_err(|error| unencodable(&error))?;
         Arc::clone(&self.store)
-            .write_unsynced_async(move |transaction| {
-                let mut table = transaction.open_table(META)?;
-                match committed {
-                    Some(bytes) => table.insert(meta::COMMITTED, &*bytes)?,
-                    None => table.remove(meta::COMMITTED)?,
-                };
-                Ok(())
+            .spawn_blocking(move |store| {
+                store.write_unsynced(|transaction| {
+                    let mut table = transaction.open_table(META)?;
+                    match committed {
+                        Some(bytes) => table.insert(meta::COMMITTED, &*bytes)?,
+                        None => table.remove(meta::COMMITTED)?,
+                    };
+                    Ok(())
+                })
             })
             .await
             .map_err(|error| unwritable(&error))
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        self.single(meta::COMMITTED).await
+        self.read(|from| single(from, meta::COMMITTED)).await
     }
 
     async fn append<I>(
@@ -208,45 +212,39 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .collect::<Result<Vec<_>, redb::Error>>()
             .map_err(|error| unencodable(&error))?;
         let vault = self.store.vault();
-        Arc::clone(&self.store)
-            .write_async(move |transaction| {
-                let mut table = transaction.open_table(LOG)?;
-                for (index, bytes) in &rows {
-                    table.insert(index, stored_form(&vault, bytes)?.as_slice())?;
-                }
-                Ok(())
-            })
-            .await
-            .map_err(|error| unwritable(&error))?;
+        self.write(move |transaction| {
+            let mut table = transaction.open_table(LOG)?;
+            for (index, bytes) in &rows {
+                table.insert(index, stored_form(&vault, bytes)?.as_slice())?;
+            }
+            Ok(())
+        })
+        .await?;
         callback.log_io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate(&mut self, since: LogId) -> Result<(), StorageError> {
-        Arc::clone(&self.store)
-            .write_async(move |transaction| {
-                transaction
-                    .open_table(LOG)?
-                    .retain_in(since.index.., |_, _| false)?;
-                Ok(())
-            })
-            .await
-            .map_err(|error| unwritable(&error))
+        self.write(move |transaction| {
+            transaction
+                .open_table(LOG)?
+                .retain_in(since.index.., |_, _| false)?;
+            Ok(())
+        })
+        .await
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
         let purged = encode(&upto).map_err(|error| unencodable(&error))?;
-        Arc::clone(&self.store)
-            .write_async(move |transaction| {
-                transaction
-                    .open_table(META)?
-                    .insert(meta::PURGED, &*purged)?;
-                transaction
-                    .open_table(LOG)?
-                    .retain_in(..=upto.index, |_, _| false)?;
-                Ok(())
-            })
-            .await
-            .map_err(|error| unwritable(&error))
+        self.write(move |transaction| {
+            transaction
+                .open_table(META)?
+                .insert(meta::PURGED, &*purged)?;
+            transaction
+                .open_table(LOG)?
+                .retain_in(..=upto.index, |_, _| false)?;
+            Ok(())
+        })
+        .await
     }
 }

@@ -44,10 +44,8 @@ pub async fn find_live_manager(
     options: ClientOptions,
 ) -> Option<SocketAddr> {
     let asking = backup
-        .state
-        .nodes()
-        .filter(|node| node.is_present())
-        .map(|node| node.member.control)
+        .members()
+        .map(|member| member.control)
         .filter(|manager| *manager != own)
         .map(|manager| {
             let timing = Timing {
@@ -81,8 +79,7 @@ pub fn announce_address(backup: &Backup, from: IpAddr) {
     let sent = || -> io::Result<()> {
         let socket = UdpSocket::bind((from, 0))?;
         socket.set_nonblocking(true)?;
-        for node in backup.state.nodes().filter(|node| node.is_present()) {
-            let gossip = node.member.gossip;
+        for gossip in backup.members().map(|member| member.gossip) {
             if gossip.is_ipv4() == from.is_ipv4() {
                 socket.send_to(&[], gossip)?;
             }
@@ -120,12 +117,8 @@ impl CollectedBackups {
     /// Whether all workers that are known to keep a backup have sent it. A backup from before the first worker joined
     /// knows none, so one is always expected.
     fn is_complete(&self) -> bool {
-        let workers = self
-            .newest
-            .state
-            .nodes()
-            .filter(|node| node.is_present())
-            .filter(|node| node.member.role == Role::Worker);
+        let members = self.newest.members();
+        let workers = members.filter(|member| member.role == Role::Worker);
         self.nodes.len() >= workers.count().clamp(1, KEEPERS)
     }
 }
@@ -244,12 +237,7 @@ impl Managers for Survivors {
 
     fn rejected_by(&self, client: IpAddr) {
         let mut collected = self.collected.lock();
-        let mut members = collected
-            .newest
-            .state
-            .nodes()
-            .filter(|node| node.is_present())
-            .map(|node| &node.member);
+        let mut members = collected.newest.members();
         let known = members
             .find(|member| [member.control.ip(), member.data_path].contains(&client))
             .map(|member| member.id);

@@ -7,7 +7,7 @@ use overlay_model::{ClusterId, Member, NodeId, Role};
 use super::Backup;
 use crate::{
     consensus::{StoreError, begin_alone, continuation_index, first_index, latest_state},
-    manager::{TrustError, certificate, join_of},
+    manager::{TrustError, issue, join_of},
     node::{Disk, DiskError, LocalNode},
     pki::{Credentials, CredentialsError, FileError, KeyError, SecretKey},
     server::Host,
@@ -169,8 +169,8 @@ fn manager_credentials(
     let trust = state.trust().ok_or(TakeoverError::Empty)?;
     let key = SecretKey::generate()?;
     let request = key.request()?;
-    let (certificate, bundle) = certificate((trust, state.times()), &request, node, now)?;
-    Ok(Credentials::new(key, &certificate, bundle)?)
+    let issued = issue((trust, state.times()), &request, node, Role::Manager, now)?;
+    Ok(Credentials::new(key, &issued.certificate, issued.bundle)?)
 }
 
 impl Takeover {

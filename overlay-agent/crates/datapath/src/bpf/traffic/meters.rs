@@ -12,7 +12,7 @@ use overlay_model::Vni;
 use parking_lot::{Mutex, MutexGuard};
 use zerocopy::FromZeros as _;
 
-use crate::bpf::{Error, Pins, Total, maps::open, table_map::found};
+use crate::bpf::{Error, Pins, Total, error::failed, maps::open, table_map::found};
 
 /// What an endpoint has sent and received, or all former endpoints of a network.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -179,13 +179,5 @@ fn sum(counted: &[Traffic]) -> Metered {
     Metered {
         sent: Total::of(counted.iter().map(|traffic| &traffic.sent)),
         received: Total::of(counted.iter().map(|traffic| &traffic.received)),
-    }
-}
-
-pub(super) fn failed(operation: &'static str, map: &'static str) -> impl FnOnce(MapError) -> Error {
-    move |source| Error::Map {
-        operation,
-        map,
-        source,
     }
 }

@@ -8,7 +8,6 @@ use std::{
 };
 
 use aya::maps::{HashMap, MapData, PerCpuHashMap};
-use meters::failed;
 pub use meters::{Metered, Meters, Readings};
 use overlay_common::{
     abi::map,
@@ -21,6 +20,7 @@ use overlay_model::{BackendEntry, Vni};
 use super::{
     Error, Pins, Total,
     codec::Codec as _,
+    error::failed,
     maps::{open, visit},
     table_map::found,
 };

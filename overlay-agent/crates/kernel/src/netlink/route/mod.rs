@@ -24,7 +24,7 @@ use nix::libc;
 use super::{
     Error, Socket,
     error::Failure,
-    message::{attributes, family, host_prefix, ip},
+    message::{attributes, family, find, host_prefix, ip},
     socket::{CREATE, REPLACE},
 };
 
@@ -405,13 +405,8 @@ fn decode_local(payload: &[u8]) -> Result<Option<IpNet>, DecodeError> {
     if header.kind != RouteType::Local || header.table != libc::RT_TABLE_LOCAL {
         return Ok(None);
     }
-    for attribute in attributes(payload, HEADER_LENGTH) {
-        let (kind, value) = attribute?;
-        if kind == RTA_DST {
-            return Ok(IpNet::new(ip(value)?, header.destination_prefix_length).ok());
-        }
-    }
-    Ok(None)
+    let destination = find(payload, HEADER_LENGTH, RTA_DST)?.map(ip).transpose()?;
+    Ok(destination.and_then(|it| IpNet::new(it, header.destination_prefix_length).ok()))
 }
 
 /// A default route has no destination; `unspecified` takes its place.
@@ -438,13 +433,7 @@ fn decode_listed(payload: &[u8], unspecified: IpAddr) -> Result<ListedRoute, Dec
 }
 
 fn decode_mtu(metrics: &[u8]) -> Result<Option<u32>, DecodeError> {
-    for metric in attributes(metrics, 0) {
-        let (kind, value) = metric?;
-        if kind == RTAX_MTU {
-            return parse_u32(value).map(Some);
-        }
-    }
-    Ok(None)
+    find(metrics, 0, RTAX_MTU)?.map(parse_u32).transpose()
 }
 
 fn unreachable() -> Failure {

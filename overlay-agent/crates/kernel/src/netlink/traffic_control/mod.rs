@@ -3,17 +3,15 @@
 #[cfg(test)]
 mod tests;
 
-use netlink_packet_core::{DecodeError, NLM_F_ECHO, parse_u32};
+use netlink_packet_core::{DecodeError, parse_u32};
 use netlink_packet_route::{
     RouteNetlinkMessage,
     tc::{TcAttribute, TcHandle, TcHeader, TcMessage},
 };
-use nix::libc;
 
 use super::{
     Error, Socket,
-    error::Failure,
-    message::{attributes, text},
+    message::{attributes, find, text},
     socket::CREATE,
 };
 
@@ -159,22 +157,7 @@ impl Socket {
         Ok(priorities.len())
     }
 
-    /// Whether an interface has the discipline that BPF filters need.
-    pub fn has_clsact(&mut self, ifindex: u32) -> Result<bool, Error> {
-        let message = request(ifindex, TcHandle::CLSACT);
-        let message = RouteNetlinkMessage::GetQueueDiscipline(message);
-        // Without the flag, the kernel sends the answer to every listener but the requester.
-        match self.find(message, NLM_F_ECHO, decode_kind) {
-            Ok(kind) => Ok(kind.flatten().as_deref() == Some(CLSACT)),
-            Err(failure) if is_no_discipline(&failure) => Ok(false),
-            Err(failure) => {
-                let interface = self.describe(ifindex);
-                Err(failure.during("find", format!("the {CLSACT} qdisc of {interface}")))
-            }
-        }
-    }
-
-    /// Adds the discipline; fails with an error that [is exists](Error::is_exists) if it is there
+    /// Adds the discipline that BPF filters need; fails with an error that [is exists](Error::is_exists) if it is there
     /// already, or an `ingress` one in its place.
     pub fn add_clsact(&mut self, ifindex: u32) -> Result<(), Error> {
         self.change(
@@ -255,23 +238,7 @@ fn clsact(ifindex: u32) -> TcMessage {
 }
 
 fn decode_kind(payload: &[u8]) -> Result<Option<String>, DecodeError> {
-    for attribute in attributes(payload, HEADER_LENGTH) {
-        let (kind, value) = attribute?;
-        if kind == TCA_KIND {
-            return Ok(Some(text(value)));
-        }
-    }
-    Ok(None)
-}
-
-/// `ENOENT` comes before the first discipline was added, and on some kernels again after the last was deleted.
-fn is_no_discipline(failure: &Failure) -> bool {
-    match failure {
-        Failure::Refused { source, .. } => {
-            matches!(source.raw_os_error(), Some(libc::ENOENT | libc::EINVAL))
-        }
-        Failure::Malformed(_) | Failure::Inconsistent => false,
-    }
+    Ok(find(payload, HEADER_LENGTH, TCA_KIND)?.map(text))
 }
 
 /// The upper and the lower half.

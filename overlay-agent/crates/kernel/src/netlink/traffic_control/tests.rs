@@ -30,15 +30,21 @@ fn add_filter(host: &mut Host, direction: Direction, priority: u16) {
         .unwrap();
 }
 
+fn has_clsact(socket: &mut Socket, ifindex: u32) -> bool {
+    let all = socket.disciplines().unwrap();
+    all.iter()
+        .any(|it| it.ifindex == ifindex && it.kind == "clsact")
+}
+
 #[test]
 #[ignore = "needs root"]
 fn the_discipline_comes_and_goes() {
     let [mut left, _right] = pair();
     let ifindex = left.link.ifindex;
 
-    assert!(!left.socket.has_clsact(ifindex).unwrap());
+    assert!(!has_clsact(&mut left.socket, ifindex));
     left.socket.add_clsact(ifindex).unwrap();
-    assert!(left.socket.has_clsact(ifindex).unwrap());
+    assert!(has_clsact(&mut left.socket, ifindex));
     assert!(left.socket.add_clsact(ifindex).unwrap_err().is_exists());
     for direction in [Direction::Ingress, Direction::Egress] {
         assert!(
@@ -49,10 +55,8 @@ fn the_discipline_comes_and_goes() {
         );
     }
     left.socket.delete_clsact(ifindex).unwrap();
-    assert!(!left.socket.has_clsact(ifindex).unwrap());
+    assert!(!has_clsact(&mut left.socket, ifindex));
 
-    let gone = left.socket.has_clsact(4_000_000).unwrap_err();
-    assert!(gone.is_not_found(), "{gone:?}");
     let absent = left.socket.delete_clsact(ifindex).unwrap_err();
     assert!(
         absent

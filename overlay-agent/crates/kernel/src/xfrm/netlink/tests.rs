@@ -1,5 +1,7 @@
 use std::net::IpAddr;
 
+use zeroize::Zeroizing;
+
 use super::*;
 use crate::xfrm::{KeyMaterial, UdpPorts};
 
