@@ -19,7 +19,7 @@ const LAYERS: &[(&[&str], &[&[&str]])] = &[
             &["owner"],
             &["shared"],
             &["host_network", "problems"],
-            &["clock", "supervisor", "testing"],
+            &["clock", "log", "supervisor", "testing"],
         ],
     ),
     (

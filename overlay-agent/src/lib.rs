@@ -10,6 +10,7 @@ mod explain;
 mod host_network;
 #[cfg(test)]
 mod layers;
+pub mod log;
 mod member;
 mod metrics;
 mod owner;
@@ -25,7 +26,8 @@ mod upkeep;
 
 pub use member::{HOLD_ESP_PORT, hold_esp_port};
 pub use process::{
-    DEPUTY, Extent, Uninstalled, check_upgrade, deputise, disable_plugin, enable_plugin, log,
+    DEPUTY, Extent, Uninstalled, check_upgrade, deputise, disable_plugin, enable_plugin,
     note_failed_start, run, stand_by, uninstall,
 };
 pub use standalone::StandaloneDatapath;
+pub use upkeep::dns::{DNS_OPENER, DNS_SERVER, open_for_dns_server, serve_dns};

@@ -179,8 +179,6 @@ pub mod map {
     pub const MEMBERSHIP: &str = "MEMBERSHIP";
     /// Ring buffer of `u64` cookies: namespaces that have asked 127.0.0.11 while the agent did not listen there.
     pub const DNS_WANTED: &str = "DNS_WANTED";
-    /// Index 0 → `u32`: the second of `CLOCK_MONOTONIC` until which the next agent's DNS server is expected.
-    pub const DNS_AWAITED: &str = "DNS_AWAITED";
     /// The flow cache: `cache::SLOTS` entries for each processor. Not pinned.
     pub const CACHE: &str = "CACHE";
     /// `u32` interface index → 1: endpoints that forward TCP to the outside. Not pinned.
@@ -221,7 +219,7 @@ pub mod map {
     pub const DEADLINE: &str = "DEADLINE";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 63] = [
+    pub const ALL: [&str; 62] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -263,7 +261,6 @@ pub mod map {
         LISTENER,
         MEMBERSHIP,
         DNS_WANTED,
-        DNS_AWAITED,
         CACHE_EPOCH,
         FLOW_EPOCH,
         PORT_BITS,

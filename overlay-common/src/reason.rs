@@ -137,7 +137,7 @@ reasons! {
     StrayReset = 65, "stray-reset", "the host answered a container's connection while the agent's nftables rules were deleted; the connection goes on";
     /// The host has forwarded a packet for which no port is published.
     ClosedPort = 66, "closed-port", "a packet arrived for a published port that has just been closed, or an ICMP error about a connection that has ended";
-    /// The DNS server's namespace has refused a query while the next agent is expected.
+    /// The DNS server's namespace has refused a query between two agents. Only 0.7.0 counts that.
     DnsRestart = 67, "dns-restart", "a DNS query arrived while the agent restarted; the resolver repeats it";
     /// A socket was refused: the service that it asked for has no backend.
     SocketRefused = 70, "socket-refused", "a process tried to reach a service that has no running task; run `overlay service ps` to list its tasks";

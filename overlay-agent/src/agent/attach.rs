@@ -54,13 +54,18 @@ impl Agent {
         let service = membership.map(|membership| membership.service);
         let permit = admit(&plane, &network, service).await?;
         let view = self.access().ok().map(|it| it.view.borrow().clone());
-        with_leases(&plane, permit.as_ref(), &network, move |owner| {
+        let attachment = with_leases(&plane, permit.as_ref(), &network, move |owner| {
             if let (Some(view), Some(service)) = (&view, service) {
                 owner.check_host_ports(view, service)?;
             }
             set_up(owner, &request, membership)
         })
-        .await
+        .await?;
+        // Docker's container is still far from its start.
+        if !attachment.is_dockers {
+            plane.shared.until_names_are_served().await;
+        }
+        Ok(attachment)
     }
 
     /// Attaches another endpoint to the namespace of `sibling`, with the same aliases and rules. Fails if the request's path leads to

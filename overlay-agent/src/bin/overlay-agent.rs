@@ -42,7 +42,7 @@ const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Run the overlay agent on this node
 ///
-/// SIGTERM and SIGINT stop the agent. The eBPF programs and maps stay in the kernel, so packets flow. Under Docker Swarm, Docker's resolver takes over; otherwise names of services do not resolve on this node.
+/// SIGTERM and SIGINT stop the agent. The eBPF programs and maps stay in the kernel, so packets flow. The DNS server runs on, so names resolve.
 #[derive(Debug, Parser)]
 #[command(name = "overlay-agent", version)]
 struct Arguments {
@@ -120,6 +120,12 @@ enum Command {
     /// Answer Docker while the agent hangs; the agent starts this
     #[command(hide = true, name = overlay_agent::DEPUTY)]
     Deputy,
+    /// Answer the DNS queries of containers; the agent starts this
+    #[command(hide = true, name = overlay_agent::DNS_SERVER)]
+    DnsServer,
+    /// Open sockets in containers for the DNS server, which starts this
+    #[command(hide = true, name = overlay_agent::DNS_OPENER)]
+    DnsOpener,
     /// Write the manual pages
     #[command(hide = true)]
     Manual {
@@ -173,6 +179,10 @@ fn main() -> ExitCode {
             c"overlay-deputy",
             overlay_agent::deputise(arguments.data_dir, arguments.run_dir),
         ),
+        Some(Command::DnsServer) => become_helper(c"overlay-dns")
+            .and_then(|()| overlay_agent::serve_dns(&arguments.run_dir)),
+        Some(Command::DnsOpener) => become_helper(c"overlay-opener")
+            .and_then(|()| overlay_agent::open_for_dns_server(&arguments.run_dir)),
         Some(Command::Manual { directory }) => write_manual(Arguments::command(), "8", directory)
             .with_context(|| format!("could not write to {}", directory.display())),
         None => match &arguments.check {
@@ -189,14 +199,18 @@ fn main() -> ExitCode {
     }
 }
 
+fn become_helper(name: &CStr) -> anyhow::Result<()> {
+    // The kernel's answers about xfrm contain keys.
+    prctl::set_dumpable(false)?;
+    // Not `overlay-agent`: whoever ends the agent by its name does not mean this process.
+    Ok(prctl::set_name(name)?)
+}
+
 fn run_helper(
     name: &CStr,
     work: impl Future<Output = Result<(), impl Into<anyhow::Error>>>,
 ) -> anyhow::Result<()> {
-    // The kernel's answers about xfrm contain keys.
-    prctl::set_dumpable(false)?;
-    // Not `overlay-agent`: whoever ends the agent by its name does not mean this process.
-    prctl::set_name(name)?;
+    become_helper(name)?;
     let runtime = runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

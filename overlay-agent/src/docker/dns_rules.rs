@@ -253,7 +253,7 @@ impl Keeper<'_> {
         let cookie = attached(self.agent, container)
             .iter()
             .find_map(|it| it.cookie);
-        cookie.is_some_and(|it| plane.shared.names.on_loopback.lock().contains(&it))
+        cookie.is_some_and(|it| plane.shared.names.listens_in(it))
     }
 
     fn finish(&mut self, id: &ContainerId, outcome: Outcome) {

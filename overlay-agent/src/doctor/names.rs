@@ -10,12 +10,10 @@ use std::{
 
 use overlay_api::types::Check;
 use overlay_dns::{NetnsFile, ResolvConf, is_dns_name};
+use overlay_model::count;
 
 use super::{fail, ok, some_of, warn};
-use crate::{
-    shared::{DockersNames, Shared},
-    upkeep::dns,
-};
+use crate::{problems::RETRYING, shared::Shared, upkeep::dns};
 
 /// Timeout for all resolvers together.
 const TIMEOUT: Duration = Duration::from_millis(800);
@@ -28,19 +26,21 @@ const QUERY: [u8; 17] = [
 /// Whether the DNS server for containers runs.
 pub(super) fn server(shared: &Shared) -> Check {
     const NAME: &str = "names";
-    if !shared.settings.dns.enabled {
+    let Some(status) = dns::status(shared) else {
         return ok(NAME, "disabled (dns.enabled)");
-    }
-    let wanted = dns::addresses(shared);
-    if wanted.is_empty() && !shared.settings.outside.enabled {
+    };
+    if dns::addresses(shared).is_empty() && !shared.settings.outside.enabled {
         return warn(
             NAME,
             "containers have no DNS server, because outside access is disabled",
             "set outside.enabled to true, or dns.enabled to false",
         );
     }
-    let listeners = shared.names.state().listeners;
-    let problems: Vec<String> = listeners.values().flatten().cloned().collect();
+    if let Some(failure) = shared.names.failure.borrow().clone() {
+        return fail(NAME, failure, RETRYING);
+    }
+    let problems = status.servers.iter().filter_map(|it| it.problem.clone());
+    let problems: Vec<String> = problems.collect();
     if !problems.is_empty() {
         return fail(
             NAME,
@@ -48,44 +48,28 @@ pub(super) fn server(shared: &Shared) -> Check {
             "free the port or set dns.addresses; the agent retries every second",
         );
     }
-    let addresses: Vec<String> = listeners.keys().map(ToString::to_string).collect();
-    if addresses.len() < wanted.len() {
-        return warn(
+    let addresses: Vec<String> = status.answering().map(|it| it.to_string()).collect();
+    let listening = format!("the DNS server is listening on {}", some_of(&addresses));
+    match (status.pid, status.restarts) {
+        (None, _) => ok(NAME, "the DNS server is starting"),
+        (Some(_), 0) => ok(NAME, listening),
+        (Some(_), restarts) => ok(
             NAME,
-            "the DNS server is not listening yet",
-            "try again in a few seconds",
-        );
-    }
-    let fallback = missing_in_docker(shared).unwrap_or_default();
-    ok(
-        NAME,
-        format!(
-            "the DNS server is listening on {}{fallback}",
-            some_of(&addresses)
+            format!("{listening}, after {}", count(restarts, "restart")),
         ),
-    )
-}
-
-fn missing_in_docker(shared: &Shared) -> Option<String> {
-    let (zone, in_docker) = (shared.names.zone(), shared.names.in_docker.borrow().clone());
-    let incomplete = (zone.view().networks.iter())
-        .filter(|(vni, _)| in_docker.get(vni) == Some(&DockersNames::Incomplete));
-    let networks: Vec<String> = incomplete.map(|(_, it)| it.network.name.clone()).collect();
-    (!networks.is_empty()).then(|| {
-        format!(
-            "; Docker's resolver lacks names of these networks, so they depend on the agent: {}",
-            some_of(&networks)
-        )
-    })
+    }
 }
 
 /// Whether the upstream resolvers answer.
 pub(super) fn resolvers(shared: &Shared) -> Check {
     const NAME: &str = "resolvers";
-    if !shared.settings.dns.enabled {
+    let Some(status) = dns::status(shared) else {
         return ok(NAME, "not used: the DNS server is disabled (dns.enabled)");
+    };
+    if status.pid.is_none() {
+        return ok(NAME, "not used until the DNS server runs");
     }
-    let servers = shared.names.state().servers;
+    let servers = status.upstream;
     if servers.is_empty() {
         return warn(
             NAME,

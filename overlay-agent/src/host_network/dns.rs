@@ -2,12 +2,11 @@
 //!
 //! On the host, queries from containers would pass the input hook, where most firewalls drop unknown traffic. The
 //! kernel runs every base chain of a hook, so accepting them in our own chain does not help. This namespace has no
-//! rules. The eBPF programs send queries into the pair's host end and receive the responses there. The namespace is
-//! destroyed when the agent exits, unless systemd [stores](super::store) it.
+//! rules. The eBPF programs send queries into the pair's host end and receive the responses there. The namespace
+//! lives as long as the agent or the server does.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    os::fd::AsRawFd as _,
     path::Path,
     sync::Arc,
 };
@@ -15,7 +14,6 @@ use std::{
 use overlay_kernel::netlink::{Error, Namespace, Socket, VethPair};
 
 use super::{
-    descriptors,
     gateway::{DNS_V4, DNS_V6, GatewayError, MTU, configure_end, delete, ensure_address, find_own},
     hops::{NextHop, ensure_route},
     mac,
@@ -33,27 +31,8 @@ pub(super) struct DnsPair {
     namespace: Arc<Namespace>,
 }
 
-/// The namespace's name in the store.
-pub(crate) const STORED_NAMESPACE: &str = "namespace";
-
-/// The stored namespace, or else a new one.
-pub(crate) fn open_namespace() -> Result<Arc<Namespace>, Error> {
-    let failed = |source| Error::Refused {
-        operation: "duplicate",
-        object: "the handle of the DNS namespace".to_owned(),
-        remark: None,
-        source,
-    };
-    if let Some(stored) = descriptors::get(STORED_NAMESPACE).map_err(failed)? {
-        return Namespace::open(format!("/proc/self/fd/{}", stored.as_raw_fd())).map(Arc::new);
-    }
-    let namespace = create_namespace()?;
-    descriptors::put(STORED_NAMESPACE, &namespace).map_err(failed)?;
-    Ok(namespace)
-}
-
 /// Creates the namespace with the DNS addresses assigned, so that the server can bind to them immediately.
-fn create_namespace() -> Result<Arc<Namespace>, Error> {
+pub(crate) fn create_namespace() -> Result<Namespace, Error> {
     let namespace = Namespace::create()?;
     namespace.run(|| {
         let mut socket = Socket::open()?;
@@ -66,7 +45,7 @@ fn create_namespace() -> Result<Arc<Namespace>, Error> {
         }
         Ok::<_, Error>(())
     })??;
-    Ok(Arc::new(namespace))
+    Ok(namespace)
 }
 
 impl DnsPair {

@@ -2,10 +2,12 @@
 
 pub(crate) mod boot;
 pub(crate) mod bridge_filter;
+pub(crate) mod channel;
 #[cfg(test)]
 mod datapath_tests;
 pub(crate) mod descriptors;
 mod dns;
+pub(crate) mod dns_server;
 pub(crate) mod docker_bridges;
 pub(crate) mod docker_gateway;
 pub(crate) mod docker_ranges;
@@ -47,9 +49,7 @@ mod underlay;
 
 use std::{collections::BTreeSet, net::IpAddr, path::Path, sync::Arc};
 
-pub(crate) use dns::{
-    STORED_NAMESPACE as STORED_DNS_NAMESPACE, open_namespace as open_dns_namespace,
-};
+pub(crate) use dns::create_namespace as create_dns_namespace;
 use gateway::GatewayPair;
 pub(crate) use gateway::{
     DNS_ADDRESSES, DNS_PORT, DNS_V4, DNS_V6, GatewayError, NEAR as GATEWAY_NAME, front,

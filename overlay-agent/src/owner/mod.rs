@@ -246,6 +246,7 @@ impl Owner {
             }
             Command::Identify(changes) => self.identify(changes),
             Command::ForgetInherited(Awaited { nodes, blocks }) => {
+                self.shared.names.forget_inherited(&blocks);
                 let written = self.reconciler.forget_inherited_names(&blocks);
                 self.finish_policies(written);
                 let written = self.reconciler.drop_unconfirmed(nodes);

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, net::IpAddr, sync::Arc, time::Instant};
 
-use overlay_config::{Cluster, DnsSettings, Settings};
+use overlay_config::{Cluster, Settings};
 use overlay_datapath::{
     bpf::{DatapathConfig, Features, Flows, KernelDatapath, Pins, is_mounted},
     control::{
@@ -27,7 +27,7 @@ use super::{
 use crate::{
     host_network::{
         DNS_ADDRESSES, DNS_PORT, KernelHostNetwork, KernelTraffic, KernelUnderlay, PoolUsers,
-        boot::AWAITS_DOCKER, legacy, local_ports, lro, neighbour_limit, open_dns_namespace,
+        boot::AWAITS_DOCKER, legacy, local_ports, lro, neighbour_limit,
     },
     problems::Problems,
     shared::{Directory, Shared},
@@ -47,6 +47,7 @@ pub(crate) struct Listeners {
 pub(crate) fn start(
     settings: Settings,
     plan: Plan,
+    dns_namespace: Option<Arc<Namespace>>,
     listeners: Listeners,
 ) -> Result<Owner, DataPlaneError> {
     neighbour_limit::raise();
@@ -57,7 +58,6 @@ pub(crate) fn start(
         host_network.reserve_gossip_port(swarm.gossip_port);
     }
     let mut pools = TransitPools::default();
-    let mut dns_namespace = None;
     let is_first = !host_network.has_tunnel()? && !is_mounted(&settings.run_dir);
     let store = Store::open(&settings.data_dir, &settings.run_dir)?;
     let record = legacy::Record::of(&settings.data_dir);
@@ -82,7 +82,6 @@ pub(crate) fn start(
             plan.desired.this,
             users,
         )?;
-        dns_namespace = dns_namespace_for(&settings.dns);
     }
     if let Some(namespace) = &dns_namespace {
         host_network.use_dns_namespace(Arc::clone(namespace));
@@ -102,26 +101,6 @@ pub(crate) fn start(
             );
         }
     })
-}
-
-/// The DNS server's namespace, if the server listens on the default address and port.
-fn dns_namespace_for(settings: &DnsSettings) -> Option<Arc<Namespace>> {
-    let is_usual = settings.enabled
-        && settings.port == DNS_PORT
-        && DNS_ADDRESSES
-            .iter()
-            .any(|address| settings.addresses.contains(address));
-    if !is_usual {
-        return None;
-    }
-    open_dns_namespace()
-        .inspect_err(|error| {
-            warn!(
-                error = chain(error),
-                "could not create the DNS namespace; DNS queries from containers will go through the host's firewall"
-            );
-        })
-        .ok()
 }
 
 /// Only the nodes of a swarm test their paths.

@@ -10,7 +10,7 @@ use overlay_model::{Attachment, chain, count};
 
 use super::{DataPlaneError, RulesInForce, Store, unguarded};
 use crate::host_network::{
-    KernelHostNetwork, KernelTraffic, TunnelError, descriptors, resolver_rules,
+    KernelHostNetwork, KernelTraffic, TunnelError, dns_server, resolver_rules,
 };
 
 /// Removes all kernel state and returns what was removed. The devices of another agent are left in place.
@@ -23,6 +23,7 @@ pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlan
         Err(error) => return Err(error.into()),
     };
     let mut removed = Vec::new();
+    removed.extend(dns_server::stop(run_dir).then(|| "the DNS server".to_owned()));
     let filters = if is_ours {
         remove_filters(run_dir, &mut *KernelTraffic::open()?)?
     } else {
@@ -57,9 +58,9 @@ pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlan
     Ok(removed)
 }
 
-/// Removes the programs, maps, gateway, vxlan device and DNS sockets. Endpoints must already have been removed.
+/// Removes the programs, maps, gateway, vxlan device and DNS server. Endpoints must already have been removed.
 pub(crate) fn remove_datapath(run_dir: &Path) -> Result<(), DataPlaneError> {
-    descriptors::close_dns_sockets();
+    dns_server::stop(run_dir);
     remove_filters(run_dir, &mut *KernelTraffic::open()?)?;
     remove_pins(run_dir)?;
     // The port is unused, because nothing is created.

@@ -2,7 +2,7 @@
 //!
 //! dockerd calls the driver when it starts and when it joins a swarm, and its own networks wait up to 30 s for each answer. So the deputy
 //! answers while the agent's heartbeat is missing, and closes the containers that start meanwhile. When the agent has ended, the deputy
-//! closes those that were starting, and hands its DNS clients over to Docker's resolver.
+//! closes those that were starting.
 //!
 //! Its standard input has the heartbeat, and its standard output is the driver's socket. It writes to the agent's log.
 
@@ -32,8 +32,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::log;
-use crate::{host_network::helper, owner::close_unguarded, upkeep::dns};
+use crate::{host_network::helper, log, owner::close_unguarded};
 
 /// The subcommand that calls [`deputise`].
 pub const DEPUTY: &str = "deputy";
@@ -42,9 +41,6 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After this time without a heartbeat, the agent counts as hanging.
 const SILENCE: Duration = Duration::from_secs(3);
-
-/// The agent's DNS sockets may close a moment later than the heartbeat's pipe.
-const CLOSING_TIME: Duration = Duration::from_millis(30);
 
 /// How long an agent that stops waits for its deputy. systemd logs a warning about a process that is left.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -82,7 +78,6 @@ impl Deputy {
         Ok(Self { stop, task })
     }
 
-    /// The DNS server must have stopped.
     pub(super) async fn stop(self) {
         self.stop.cancel();
         drop(timeout(STOP_TIMEOUT, self.task.join_all()).await);
@@ -155,10 +150,7 @@ pub async fn deputise(data_dir: PathBuf, run_dir: PathBuf) -> Result<()> {
     // Without systemd, the next agent must find the socket closed.
     drop(socket);
     // Docker does not wait for the next agent for ever.
-    let closing = spawn_blocking(move || close(None));
-    sleep(CLOSING_TIME).await;
-    spawn_blocking(dns::release_clients).await?;
-    closing.await?;
+    spawn_blocking(move || close(None)).await?;
     Ok(answering
         .join_all()
         .await

@@ -6,7 +6,6 @@
 mod deputy;
 mod file_limit;
 mod lock;
-pub mod log;
 mod plugin;
 mod standby;
 mod stored;
@@ -160,10 +159,8 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     let outcome = tasks.wait(cancel).await;
     if let Some(deputy) = deputy {
         deputy.stop().await;
-        info!(target: "overlay_agent", "stopped; packets still flow, and Docker's resolver answers DNS queries");
-    } else {
-        info!(target: "overlay_agent", "stopped; packets still flow, but names of services do not resolve on this node");
     }
+    info!(target: "overlay_agent", "stopped; packets still flow, and names still resolve");
     Ok(outcome?)
 }
 

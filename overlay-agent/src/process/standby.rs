@@ -31,7 +31,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Leaves the reason for Docker's users, and nothing for which DNS queries would wait.
 pub fn note_failed_start(run_dir: &Path, error: &(dyn Error + 'static)) {
-    descriptors::close_dns_sockets();
+    drop(descriptors::take_stored());
     if descriptors::exists()
         && let Err(error) = boot::START_ERROR.set(run_dir, &format!("{}\n", chain(error)))
     {

@@ -98,6 +98,10 @@ impl Directory {
         self.endpoints.clone()
     }
 
+    pub(crate) fn by_id(&self) -> &BTreeMap<String, Arc<Attachment>> {
+        &self.endpoints
+    }
+
     pub(crate) fn get(&self, id: &str) -> Option<&Arc<Attachment>> {
         self.endpoints.get(id)
     }

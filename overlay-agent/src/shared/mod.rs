@@ -34,7 +34,7 @@ use tokio::sync::{Notify, watch};
 pub(crate) use self::{
     directory::{Ambiguous, Directory},
     flow_counts::FlowCounts,
-    names::{DockersNames, Names},
+    names::{DnsServer, Listener, Names},
     task_states::TaskStates,
 };
 use self::{drain_counts::DrainCounts, recent_drops::RecentDrops};
@@ -42,6 +42,9 @@ use crate::{host_network::KernelTraffic, problems::Problems};
 
 /// How long this node stops asking for spare addresses after the managers had none.
 const SCARCE: Duration = Duration::from_secs(15);
+
+/// Time enough to replace a DNS server that hangs.
+const SERVED_WITHIN: Duration = Duration::from_secs(4);
 
 /// Whether direct routing is in use, by subnet and by the peer's underlay address.
 pub(crate) type PeerPaths = BTreeMap<(IpNet, IpAddr), Result<(), Obstacle>>;
@@ -210,6 +213,13 @@ impl Shared {
         since.is_some_and(|since| since < SCARCE)
     }
 
+    /// Waits until the DNS server answers with all that is known now, unless it has trouble.
+    pub(crate) async fn until_names_are_served(&self) {
+        if self.settings.dns.enabled {
+            drop(tokio::time::timeout(SERVED_WITHIN, self.names.receipt()).await);
+        }
+    }
+
     /// Whether services are balanced once for each socket.
     pub(crate) fn balances_sockets(&self) -> bool {
         self.settings.services.socket_lb && self.features.sockets.is_some()
@@ -255,7 +265,10 @@ impl Shared {
 
     /// For the owner.
     pub(crate) fn directory_mut(&self) -> RwLockWriteGuard<'_, Directory> {
-        self.directory.write()
+        let directory = self.directory.write();
+        // Whoever wakes up waits for the lock.
+        self.names.changed.notify_one();
+        directory
     }
 
     /// For the owner.

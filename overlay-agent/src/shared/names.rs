@@ -1,46 +1,49 @@
-//! The DNS zone of this node's containers, and the state of the server.
+//! What the DNS server must know, and what is known of it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    mem,
-    net::{IpAddr, SocketAddr},
-    sync::{Arc, OnceLock, atomic::AtomicBool},
+    iter,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    ptr,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use overlay_dns::{Counters, Endpoint, ListenerErrors, Origin, Servers, Zone};
+use ipnet::IpNet;
+use overlay_dns::{Endpoint, Origin, Sockets, Zone};
 use overlay_model::{
-    Claim, ClusterView, DnsCounts, NodeId, OverlayAddress, ServiceId, Vni, policy,
+    Claim, ClusterView, DnsCounts, NamespaceId, NodeId, OverlayAddress, ServiceId, Vni,
 };
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, oneshot, watch};
+
+use crate::host_network::dns_server::Place;
 
 /// After this time, an endpoint's queries no longer wait for Docker to describe its container.
 const HOLD_TIME: Duration = Duration::from_secs(30);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Names {
-    pub(crate) zone: watch::Sender<Arc<Zone>>,
-    /// Until it is true, queries wait: the zone may lack names that exist.
+    zone: Mutex<Arc<Zone>>,
+    /// The addresses whose names the earlier server has handed over, and no node has announced since.
+    inherited: Mutex<BTreeSet<OverlayAddress>>,
+    /// Until it is true, the zone may lack names that exist.
     pub(crate) is_ready: watch::Sender<bool>,
-    pub(crate) listeners: watch::Sender<ListenerErrors>,
-    /// Like `listeners`, for the sockets in the DNS server's own namespace.
-    pub(crate) inside: watch::Sender<ListenerErrors>,
-    /// Whether the pair to that namespace could not be set up, so that queries arrive at the host.
+    /// The agent's duplicates of the server's sockets.
+    pub(crate) listeners: Mutex<BTreeMap<Place, Arc<Listener>>>,
+    /// For each of the server's addresses, why it has no sockets there; `None` if it has.
+    pub(crate) errors: Mutex<BTreeMap<IpAddr, Option<String>>>,
+    /// Whether the pair to the server's namespace could not be set up, so that queries arrive at the host.
     pub(crate) is_cut_off: watch::Sender<bool>,
-    pub(crate) counters: Arc<Counters>,
-    /// The upstream servers, once the server runs.
-    pub(crate) servers: OnceLock<Servers>,
-    /// Whether the server also listens inside containers.
-    pub(crate) has_loopback: AtomicBool,
-    /// The cookies of the namespaces in which it does.
-    pub(crate) on_loopback: Mutex<BTreeSet<u64>>,
-    /// Under Docker Swarm, how well Docker's resolver would answer for each network. Networks are missing until they were compared.
-    pub(crate) in_docker: watch::Sender<BTreeMap<Vni, DockersNames>>,
-    /// The networks that have a network policy, or a service with one.
-    pub(crate) with_policies: watch::Sender<BTreeSet<Vni>>,
     /// The endpoints whose containers Docker has not described yet, by identifier.
     held: Mutex<BTreeMap<String, Held>>,
+    /// Says that the server lacks something.
+    pub(crate) changed: Notify,
+    /// These are dropped when the server has caught up.
+    pub(crate) receipts: Mutex<Vec<oneshot::Sender<()>>>,
+    pub(crate) server: Mutex<DnsServer>,
+    /// Why no server can be started.
+    pub(crate) failure: watch::Sender<Option<String>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -50,43 +53,28 @@ struct Held {
     order_matters: bool,
 }
 
-/// What Docker's resolver has of a network's names.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum DockersNames {
-    /// It has all, and each stands for one service or container.
-    Unique,
-    /// It has all, but some stand for several. Unlike the agent, it does not choose among those by network policies.
-    Shared,
-    Incomplete,
+#[derive(Debug)]
+pub(crate) struct Listener {
+    pub(crate) sockets: Sockets,
+    /// The namespace on whose loopback device they are.
+    pub(crate) container: Option<NamespaceId>,
 }
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct State {
-    /// Addresses where it listens, or why it does not.
-    pub(crate) listeners: ListenerErrors,
-    pub(crate) servers: Arc<[SocketAddr]>,
-    /// Addresses that have a name.
-    pub(crate) addresses: usize,
-    pub(crate) counts: DnsCounts,
-}
-
-impl Default for Names {
-    fn default() -> Self {
-        Self {
-            zone: watch::channel(Arc::default()).0,
-            is_ready: watch::Sender::default(),
-            listeners: watch::channel(ListenerErrors::default()).0,
-            inside: watch::channel(ListenerErrors::default()).0,
-            is_cut_off: watch::Sender::default(),
-            counters: Arc::default(),
-            servers: OnceLock::new(),
-            has_loopback: AtomicBool::default(),
-            on_loopback: Mutex::default(),
-            in_docker: watch::Sender::default(),
-            with_policies: watch::Sender::default(),
-            held: Mutex::default(),
-        }
+impl PartialEq for Listener {
+    fn eq(&self, other: &Self) -> bool {
+        ptr::eq(self, other)
     }
+}
+
+/// The servers that this agent has started.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DnsServer {
+    /// That of the one that answers.
+    pub(crate) pid: Option<u32>,
+    /// How many have ended or hung.
+    pub(crate) restarts: u64,
+    pub(crate) upstream: Vec<SocketAddr>,
+    pub(crate) counts: DnsCounts,
 }
 
 impl Names {
@@ -94,14 +82,20 @@ impl Names {
         self.is_ready.send_replace(true);
     }
 
-    pub(crate) async fn until_ready(&self) {
-        // `self` keeps the sender.
-        drop(
-            self.is_ready
-                .subscribe()
-                .wait_for(|is_ready| *is_ready)
-                .await,
-        );
+    /// Ends when the server has all that is known now.
+    pub(crate) async fn receipt(&self) {
+        let (sender, receipt) = oneshot::channel();
+        self.receipts.lock().push(sender);
+        self.changed.notify_one();
+        let _dropped = receipt.await;
+    }
+
+    /// Whether the server has sockets in the namespace with this cookie.
+    pub(crate) fn listens_in(&self, cookie: u64) -> bool {
+        let address = (Ipv4Addr::UNSPECIFIED, 0).into();
+        let listeners = self.listeners.lock();
+        let next = listeners.range(Place { cookie, address }..).next();
+        next.is_some_and(|(place, _)| place.cookie == cookie)
     }
 
     /// Lets a new endpoint's queries wait until the order of its container's networks is known.
@@ -116,45 +110,66 @@ impl Names {
                 order_matters,
             },
         );
+        self.changed.notify_one();
     }
 
     pub(crate) fn set_order_matters(&self, endpoint: &str, matters: bool) {
         if let Some(held) = self.held.lock().get_mut(endpoint) {
             held.order_matters = matters;
+            self.changed.notify_one();
         }
     }
 
     pub(crate) fn release_queries(&self, endpoint: &str) {
         if self.held.lock().remove(endpoint).is_some() {
-            self.zone.send_modify(|_unchanged| ());
+            self.changed.notify_one();
         }
     }
 
-    pub(crate) fn holds_queries(&self, endpoint: &str) -> bool {
-        self.held
-            .lock()
-            .get(endpoint)
-            .is_some_and(|it| it.order_matters && it.since.elapsed() < HOLD_TIME)
+    /// The endpoints whose queries wait, with the time for which they still do.
+    pub(crate) fn held(&self) -> BTreeMap<String, Duration> {
+        let held = self.held.lock();
+        let held = held.iter().filter(|(_, it)| it.order_matters);
+        held.filter_map(|(id, it)| Some((id.clone(), HOLD_TIME.checked_sub(it.since.elapsed())?)))
+            .collect()
     }
 
     /// Applies the managers' view.
     pub(crate) fn view(&self, view: &Arc<ClusterView>) {
         self.change(|zone| zone.set_view(view));
-        let networks = view.networks.iter();
-        let networks = networks.filter(|(_, it)| policy::is_in_options(&it.options));
-        let services = view.services.values();
-        let services = services.filter(|it| policy::is_in_labels(&it.labels));
-        let found: BTreeSet<Vni> = (networks.map(|(vni, _)| *vni))
-            .chain(services.flat_map(|it| it.networks.keys().copied()))
-            .collect();
-        self.with_policies
-            .send_if_modified(|known| mem::replace(known, found) != *known);
+    }
+
+    /// Keeps these names as long as the maps keep the earlier agent's endpoints. A node whose agent is down cannot announce them.
+    pub(crate) fn inherit(&self, remote: Vec<(OverlayAddress, Endpoint)>) {
+        let mut inherited = self.inherited.lock();
+        self.change(|zone| {
+            for (place, endpoint) in remote {
+                inherited.insert(place);
+                zone.set_endpoint(place, Origin::Remote, Some(endpoint));
+            }
+        });
+    }
+
+    /// Forgets the inherited names outside these blocks.
+    pub(crate) fn forget_inherited(&self, kept: &BTreeSet<(Vni, IpNet)>) {
+        let is_kept = |place: &OverlayAddress| {
+            let mut blocks = iter::successors(Some(place.address.into()), IpNet::supernet);
+            blocks.any(|block| kept.contains(&(place.vni, block)))
+        };
+        let mut inherited = self.inherited.lock();
+        self.change(|zone| {
+            for place in inherited.extract_if(.., |place| !is_kept(place)) {
+                zone.set_endpoint(place, Origin::Remote, None);
+            }
+        });
     }
 
     /// Applies claims of other nodes.
     pub(crate) fn claims(&self, claims: &[(OverlayAddress, Option<(NodeId, Claim)>)]) {
+        let mut inherited = self.inherited.lock();
         self.change(|zone| {
             for (place, winner) in claims {
+                inherited.remove(place);
                 let endpoint = winner.as_ref().map(|(_, claim)| Endpoint::from(claim));
                 zone.set_endpoint(*place, Origin::Remote, endpoint);
             }
@@ -179,35 +194,24 @@ impl Names {
         self.change(|zone| zone.set_endpoint(place, Origin::Local, endpoint));
     }
 
-    /// Changes the zone in place, or a copy if a query is using it.
+    /// Changes the zone in place, or a copy if somebody holds it.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Zone)) {
-        self.zone.send_modify(|zone| change(Arc::make_mut(zone)));
+        change(Arc::make_mut(&mut self.zone.lock()));
+        self.changed.notify_one();
     }
 
     /// The zone as it is now. Changes copy it while it is held.
     pub(crate) fn zone(&self) -> Arc<Zone> {
-        Arc::clone(&self.zone.borrow())
+        Arc::clone(&self.zone.lock())
     }
 
     /// The name of the service `task`, else of the one behind an address.
     pub(crate) fn service(&self, place: OverlayAddress, task: Option<ServiceId>) -> Option<String> {
-        let zone = self.zone.borrow();
+        let zone = self.zone();
         let name = match task {
             Some(id) => zone.service(id),
             None => zone.service_at(place),
         };
         name.map(str::to_owned)
-    }
-
-    pub(crate) fn state(&self) -> State {
-        // The sockets that containers reach take precedence.
-        let mut listeners = self.listeners.borrow().clone();
-        listeners.extend(self.inside.borrow().clone());
-        State {
-            listeners,
-            servers: self.servers.get().map(Servers::now).unwrap_or_default(),
-            addresses: self.zone.borrow().addresses(),
-            counts: self.counters.read(),
-        }
     }
 }

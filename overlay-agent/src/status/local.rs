@@ -9,8 +9,8 @@ use overlay_api::{
     ApiError,
     types::{
         AttachKind, AuditSummary, Balancing, DropCount, EndpointInfo, EndpointState, FlowOwner,
-        MapUse, MissingFeature, Mode, NameServer, NamesStatus, NetworkContainer, NetworkInfo,
-        NetworkPeer, PeerPath, ProblemInfo, Stats, Status, WalkCount,
+        MapUse, MissingFeature, Mode, NetworkContainer, NetworkInfo, NetworkPeer, PeerPath,
+        ProblemInfo, Stats, Status, WalkCount,
     },
 };
 use overlay_config::{Cluster, Settings};
@@ -147,7 +147,7 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
             .collect(),
         audit: summary.audit,
         missing_features: missing(features),
-        names: names(shared),
+        names: dns::status(shared),
         encryption: shared.encryption(),
         resuming: false,
         how_to_join: None,
@@ -317,35 +317,11 @@ pub(crate) fn stats(shared: &Shared, counters: &Counters) -> Stats {
     }
 }
 
-/// How questions for names are answered.
-fn names(shared: &Shared) -> Option<NamesStatus> {
-    if !shared.settings.dns.enabled {
-        return None;
-    }
-    let state = shared.names.state();
-    let wanted = dns::addresses(shared);
-    let problem = |address| match state.listeners.get(address) {
-        Some(problem) => problem.clone(),
-        None if wanted.contains(address) => Some("not started yet".to_owned()),
-        None => Some(format!("{address} needs outside access (outside.enabled)")),
-    };
-    let addresses = shared.settings.dns.addresses.iter();
-    let servers = addresses.map(|address| NameServer {
-        address: *address,
-        problem: problem(address),
-    });
-    Some(NamesStatus {
-        servers: servers.collect(),
-        addresses: state.addresses as u64,
-        upstream: state.servers.to_vec(),
-    })
-}
-
 fn names_count(shared: &Shared) -> Option<DnsCounts> {
     if !shared.settings.dns.enabled {
         return None;
     }
-    Some(shared.names.state().counts)
+    Some(shared.names.server.lock().counts)
 }
 
 fn summary_of(shared: &Shared, known: &ClusterNetwork) -> NetworkInfo {

@@ -12,7 +12,7 @@
 //! | `captures` | the host's packet sockets | packets that pass the host ends at which somebody captures |
 //! | `direct_routing` | time | probes, and the maps of direct routing |
 //! | `drops` | the ring buffer of sampled drops | events for `overlay monitor` |
-//! | `dns` | DNS queries of containers; changes of endpoints | replies |
+//! | `dns` | changes of names and endpoints | the DNS server, its sockets and its state |
 
 mod audit;
 mod captures;
@@ -28,7 +28,7 @@ mod groups;
 mod netlink;
 mod sockets;
 
-use std::sync::Arc;
+use std::{mem, sync::Arc};
 
 use overlay_api::types::Event;
 use overlay_config::Settings;
@@ -77,10 +77,14 @@ pub(crate) async fn start(
         backend_cleanup: Box::new(SocketTerminator::new(gone)),
         problems,
     };
-    let owner = task::spawn_blocking(move || owner::start(settings, plan, listeners))
-        .await
-        .map_err(|_panic| TaskError::Panicked)??;
+    let started = task::spawn_blocking(move || {
+        let mut inherited = dns::inherit(&settings);
+        let namespace = inherited.namespace.take().map(Arc::new);
+        owner::start(settings, plan, namespace, listeners).map(|owner| (owner, inherited))
+    });
+    let (owner, mut inherited) = started.await.map_err(|_panic| TaskError::Panicked)??;
     let state = Arc::clone(owner.shared());
+    state.names.inherit(mem::take(&mut inherited.remote_names));
     let ring = DropEvents::open(&state.pins)?;
 
     let reports = MembershipEvents::open(&state.pins)?;
@@ -116,7 +120,11 @@ pub(crate) async fn start(
     tasks.spawn("drops", drops::report(ring, events, shared()));
     tasks.spawn(
         "DNS",
-        dns::run(shared(), dns::LoopbackInputs { queries, changes }),
+        dns::run(
+            shared(),
+            inherited,
+            dns::LoopbackInputs { queries, changes },
+        ),
     );
     Ok((state, sender))
 }

@@ -10,7 +10,7 @@ use crate::{
     arrival::admission::{ETHERNET, Packet},
     packet::{
         frame::{Bytes, Frame},
-        header::{Ipv4, Ipv6, PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP, PROTOCOL_UDP},
+        header::{Ipv4, Ipv6, PROTOCOL_TCP, PROTOCOL_UDP},
     },
 };
 
@@ -72,13 +72,6 @@ pub fn asks_dns<B: Bytes>(frame: &Frame<B>, packet: &Packet) -> bool {
 pub fn is_dns_reply<B: Bytes>(frame: &Frame<B>, packet: &Packet) -> bool {
     source(frame, packet.is_v4).is_ok_and(|source| is_dns(&source))
         && ports(frame, packet).0 == DNS_PORT
-}
-
-/// Whether a packet is ICMP from the DNS server's address, as the kernel sends it while nothing listens there.
-#[inline(always)]
-pub fn is_dns_refusal<B: Bytes>(frame: &Frame<B>, packet: &Packet) -> bool {
-    matches!(packet.protocol, PROTOCOL_ICMP | PROTOCOL_ICMPV6)
-        && source(frame, packet.is_v4).is_ok_and(|source| is_dns(&source))
 }
 
 /// Whether other nodes would take a packet for this node's own VXLAN, since it leaves with this node's address.

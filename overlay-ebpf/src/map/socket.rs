@@ -3,7 +3,7 @@
 use aya_ebpf::{
     bindings::BPF_F_NO_PREALLOC,
     macros::map,
-    maps::{Array, HashMap, LruHashMap, RingBuf},
+    maps::{HashMap, LruHashMap, RingBuf},
 };
 use overlay_common::socket::{
     Namespace, OriginalDestination, OriginalDestinationKey, SocketDestination, SocketDestinationKey,
@@ -28,9 +28,6 @@ static SOCKET_END: LruHashMap<SocketDestinationKey, SocketDestination> =
 #[map]
 static DNS_WANTED: RingBuf = RingBuf::pinned(1 << 16, 0);
 
-#[map]
-static DNS_AWAITED: Array<u32> = Array::pinned(1, 0);
-
 /// The most destinations that are removed with a socket. Others stay until the kernel evicts them.
 const MAX_DESTINATIONS: u64 = 32;
 
@@ -40,14 +37,6 @@ pub(crate) fn namespace(cookie: u64) -> Option<&'static Namespace> {
     // SAFETY: plain data; see [`super`]. One socket may find the services of networks that its namespace is not in, but
     // its packets stay in its own.
     unsafe { NAMESPACE.get(cookie) }
-}
-
-/// Whether an agent has only just ended, so that the next one may be starting.
-#[inline(always)]
-pub(crate) fn is_dns_awaited() -> bool {
-    DNS_AWAITED
-        .get(0)
-        .is_some_and(|until| super::flow::now() < *until)
 }
 
 /// Asks the agent to serve DNS inside a namespace. If the ring is full, the next query asks again.

@@ -116,7 +116,6 @@ pub(super) struct ForwardRequest {
 #[derive(Debug)]
 pub struct Responder {
     zone: watch::Receiver<Arc<Zone>>,
-    is_ready: watch::Receiver<bool>,
     clients: Arc<dyn DnsClients>,
     engines: Engines,
     servers: Servers,
@@ -140,7 +139,6 @@ impl Responder {
     ) -> Self {
         Self {
             zone,
-            is_ready: watch::channel(true).1,
             clients,
             engines: Engines::new(engines),
             servers,
@@ -150,17 +148,6 @@ impl Responder {
             ttl,
             counters,
         }
-    }
-
-    /// Leaves queries in their sockets until this is true.
-    #[must_use]
-    pub fn starting_with(self, is_ready: watch::Receiver<bool>) -> Self {
-        Self { is_ready, ..self }
-    }
-
-    pub(super) async fn until_ready(&self) {
-        // Without a sender, there is nothing to wait for.
-        drop(self.is_ready.clone().wait_for(|is_ready| *is_ready).await);
     }
 
     pub(super) fn handle(&self, message: &[u8], source: Source, transport: Transport) -> Step {

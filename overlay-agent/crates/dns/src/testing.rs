@@ -252,6 +252,7 @@ impl EngineSockets for FakeEngine {
             return Ok(None);
         }
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+        crate::set_receive_buffer(&socket, 4 << 20)?;
         socket.connect(Self::socket_address(port))?;
         Ok(Some(socket))
     }

@@ -1,5 +1,7 @@
 //! How DNS queries of containers were answered.
 
+use std::ops::Add;
+
 use serde::{Deserialize, Serialize};
 
 /// Numbers of DNS queries since the agent started.
@@ -24,4 +26,22 @@ pub struct DnsCounts {
     pub truncated: u64,
     /// Answers that could not be sent, and connections over the limit.
     pub dropped: u64,
+}
+
+impl Add for DnsCounts {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            queries: self.queries.saturating_add(other.queries),
+            answered: self.answered.saturating_add(other.answered),
+            forwarded: self.forwarded.saturating_add(other.forwarded),
+            unanswered: self.unanswered.saturating_add(other.unanswered),
+            overrun: self.overrun.saturating_add(other.overrun),
+            refused: self.refused.saturating_add(other.refused),
+            malformed: self.malformed.saturating_add(other.malformed),
+            truncated: self.truncated.saturating_add(other.truncated),
+            dropped: self.dropped.saturating_add(other.dropped),
+        }
+    }
 }

@@ -233,7 +233,8 @@ pub enum Origin {
     Pending,
     /// Compose has made it.
     Compose { project: String, service: String },
-    /// It was attached to a network of Docker Swarm without Docker, so Docker's resolver lacks its name. Only claims say so.
+    /// It was attached to a network of Docker Swarm without Docker, so Docker's resolver lacks its name. Only claims say so, and
+    /// only nodes with 0.7.0 care: they keep queries from that resolver while they are upgraded.
     BesideDocker,
 }
 

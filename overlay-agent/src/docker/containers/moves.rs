@@ -1,11 +1,7 @@
 //! Finishes an interface that Docker has moved into its container. From 28 on, Docker calls the driver once more before it starts the
 //! container. Earlier versions do not, so the agent also watches for the interface.
 
-use std::{
-    path::PathBuf,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use nix::net::if_::if_nametoindex;
 use overlay_api::{ApiError, ErrorKind};
@@ -68,13 +64,15 @@ pub(in crate::docker) async fn finish_before_start(agent: &Agent, id: &str) {
         let moved = Amendment::Moved(waiting.netns.clone());
         drop(agent.amend(id.to_owned(), moved).await);
     }
-    let has_server = plane.shared.names.has_loopback.load(Ordering::Relaxed);
+    let has_server =
+        plane.shared.settings.dns.enabled && plane.shared.names.failure.borrow().is_none();
     let began = Instant::now();
     if let Some(cookie) = endpoint().and_then(|it| it.cookie).filter(|_| has_server) {
-        let listens = || plane.shared.names.on_loopback.lock().contains(&cookie);
+        let listens = || plane.shared.names.listens_in(cookie);
         while !listens() && began.elapsed() < LISTEN_TIMEOUT {
             sleep(INTERVALS.0).await;
         }
+        plane.shared.until_names_are_served().await;
     }
 }
 

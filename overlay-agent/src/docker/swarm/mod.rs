@@ -8,7 +8,6 @@
 //! | `ingress` | whether the routing mesh is encrypted |
 //! | `services` | services, and the tasks that are about to end |
 //! | `copier` | which manager copies networks and services |
-//! | `resolver` | the networks whose names Docker's resolver has |
 
 mod copier;
 mod failed_starts;
@@ -19,7 +18,6 @@ mod networks;
 mod other_agent;
 mod outdated;
 mod replacement;
-mod resolver;
 mod services;
 
 use std::{convert::Infallible, time::Duration};
@@ -75,21 +73,13 @@ pub(super) async fn admit(
     Ok(())
 }
 
-/// Runs as long as the connection to Docker.
+/// Keeps the cluster's networks and services like Docker's. Runs as long as the connection to Docker.
 pub(super) async fn compare(
     agent: &Agent,
     engine: &Engine,
     links: &Links,
     changes: &Changes,
 ) -> Infallible {
-    tokio::select! {
-        never = copy(agent, engine, links, changes) => never,
-        never = resolver::watch(agent, engine) => never,
-    }
-}
-
-/// Keeps the cluster's networks and services like Docker's.
-async fn copy(agent: &Agent, engine: &Engine, links: &Links, changes: &Changes) -> Infallible {
     let mut networks = SwarmNetworks::new(agent, engine, links);
     let mut services = Services::new(agent, engine);
     let mut cluster = ClusterChanges::new(agent);

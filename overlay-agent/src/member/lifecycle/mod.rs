@@ -178,7 +178,7 @@ impl Lifecycle {
         let before = self.resume_error.send_replace(resume_error.clone());
         // The first failure may be a lock that Docker's key opens in a moment.
         if before.is_some() && resume_error.is_some() {
-            crate::host_network::descriptors::close_dns_sockets();
+            drop(crate::host_network::descriptors::take_stored());
         }
         if let Some(failed) = resume_error.filter(|now| before.as_ref() != Some(now)) {
             let ApiError { error, help, .. } = failed.error;

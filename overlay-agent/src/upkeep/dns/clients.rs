@@ -1,54 +1,23 @@
 //! Finds the container behind a query.
 
-use std::{net::IpAddr, sync::Arc};
+use std::net::IpAddr;
 
-use overlay_dns::{DnsClient, DnsClients, Source, Zone};
-use overlay_model::{NamespaceId, TransitPools, Vni, transit_position};
+use ipnet::IpNet;
+use overlay_dns::{DnsClient, Zone};
+use overlay_model::{NamespaceId, transit_position};
 
-use crate::shared::{Directory, Shared};
-
-/// The containers of this node.
-#[derive(Debug)]
-pub(super) struct Containers(pub(super) Arc<Shared>);
-
-impl DnsClients for Containers {
-    fn client_at(&self, source: Source) -> Option<DnsClient> {
-        let pools = self.0.transit_pools()?;
-        let (zone, directory) = (self.0.names.zone(), self.0.directory());
-        match source {
-            Source::Address(address) => behind(&directory, &zone, pools, address),
-            Source::Loopback(namespace) => Some(inside(&directory, &zone, namespace)),
-        }
-    }
-
-    fn lacks_order(&self, client: &DnsClient) -> bool {
-        client.is_dockers
-            && self
-                .0
-                .directory()
-                .all_of_namespace(client.namespace)
-                .any(|it| self.0.names.holds_queries(&it.id))
-    }
-
-    fn retain_reachable(&self, client: &DnsClient, vni: Vni, addresses: &mut Vec<IpAddr>) {
-        let (zone, directory) = (self.0.names.zone(), self.0.directory());
-        let mut endpoints = directory.all_of_namespace(client.namespace);
-        if let Some(asker) = endpoints.find(|it| it.vni == vni) {
-            super::reach::retain(&directory, &zone, asker, addresses);
-        }
-    }
-}
+use crate::shared::Directory;
 
 /// The container behind a transit address.
 pub(super) fn behind(
     directory: &Directory,
     zone: &Zone,
-    pools: TransitPools,
+    pools: &[IpNet],
     source: IpAddr,
 ) -> Option<DnsClient> {
     let position = pools
         .iter()
-        .find_map(|pool| transit_position(pool, source))?;
+        .find_map(|pool| transit_position(*pool, source))?;
     let asking = directory.at_transit(position)?;
     Some(inside(directory, zone, asking.namespace))
 }

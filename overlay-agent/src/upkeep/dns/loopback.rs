@@ -1,41 +1,41 @@
-//! Answers at 127.0.0.11 inside containers, as Docker's resolver does, so that their own firewalls and routes do not get
-//! in the way.
+//! The server's sockets at 127.0.0.11 inside containers. As with Docker's resolver, their own firewalls and routes do not get
+//! in the way there.
 //!
 //! A socket keeps its namespace alive, and with it the endpoints. So only Docker's containers get sockets at once, and
 //! others after their first query to that address.
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     io,
     net::{SocketAddr, UdpSocket},
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     time::Duration,
 };
 
 use overlay_datapath::bpf::DnsWantedEvents;
-use overlay_dns::{Listening, Responder, Sockets};
+use overlay_dns::{Sockets, set_receive_buffer};
+use overlay_kernel::netlink::Namespace;
 use overlay_model::{Attachment, NamespaceId, chain};
 use socket2::{Domain, Socket, Type};
 use tokio::{
     fs,
-    sync::{Notify, Semaphore, mpsc},
+    sync::{Semaphore, mpsc},
     task::{JoinSet, coop::consume_budget, spawn_blocking},
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    clients::Containers,
-    handover::{disconnect_clients, has_docker_taken_over, may_have_clients, must_wait},
-    stored::Listener,
+    connected::{disconnect_clients, may_have_clients},
+    listeners::Served,
 };
 use crate::{
-    host_network::DNS_PORT,
+    host_network::{DNS_PORT, dns_server::Place, socket_lists},
     owner::EndpointChange,
     problems::{Kind, Problem, RETRYING},
+    shared::Shared,
 };
 
 const SERVER: SocketAddr = DnsWantedEvents::SERVER;
@@ -52,7 +52,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// Limits the threads that enter containers. After a start, hundreds of them would keep the runtime from answering at the sockets
+/// Holds what a container may ask while the server is replaced.
+const RECEIVE_BUFFER: usize = 1 << 20;
+
+/// Limits the threads that enter containers. After a start, hundreds of them would keep the server from answering at the sockets
 /// that they have just bound.
 static THREADS: Semaphore = Semaphore::const_new(4);
 
@@ -63,9 +66,16 @@ pub(crate) struct Inputs {
     pub(crate) changes: mpsc::UnboundedReceiver<EndpointChange>,
 }
 
+/// How a container gets its sockets.
+enum Begin {
+    Inherited(Sockets),
+    AtOnce,
+    /// Docker's resolver goes on answering until the agent knows the names of other nodes.
+    WithZone,
+}
+
 struct Servers {
-    containers: Arc<Containers>,
-    responder: Arc<Responder>,
+    shared: Arc<Shared>,
     /// By the namespace's cookie.
     running: BTreeMap<u64, Server>,
     tasks: JoinSet<()>,
@@ -73,33 +83,30 @@ struct Servers {
     checks: JoinSet<Option<u64>>,
 }
 
-/// Runs until the ring buffer fails.
+/// Runs until the ring buffer fails. It closes the inherited sockets of containers that are gone.
 pub(super) async fn run(
-    containers: Arc<Containers>,
-    responder: Arc<Responder>,
+    shared: &Arc<Shared>,
+    mut inherited: BTreeMap<Place, Sockets>,
     mut inputs: Inputs,
 ) -> io::Result<()> {
-    let shared = Arc::clone(&containers.0);
     let mut servers = Servers {
-        containers,
-        responder,
+        shared: Arc::clone(shared),
         running: BTreeMap::new(),
         tasks: JoinSet::new(),
         checks: JoinSet::new(),
     };
     let present = shared.directory().list();
-    // This also closes a single socket that a killed agent has left.
-    let has_sockets = |cookie| matches!(Listener::Loopback(cookie).stored(), Ok(Some(_)));
-    shared.names.has_loopback.store(true, Ordering::Relaxed);
-    let has_docker_taken_over = has_docker_taken_over(&shared);
     for endpoint in &present {
-        let is_stored = endpoint.cookie.is_some_and(has_sockets);
-        if endpoint.is_dockers || is_stored {
-            servers.start(endpoint, has_docker_taken_over && !is_stored);
-        } else {
-            servers.check(endpoint);
+        let place = |address| endpoint.cookie.map(|cookie| Place { cookie, address });
+        let mut places = [FALLBACK, SERVER].into_iter().filter_map(place);
+        match places.find_map(|place| inherited.remove(&place)) {
+            Some(sockets) => servers.start(endpoint, Begin::Inherited(sockets)),
+            None if !endpoint.is_dockers => servers.check(endpoint),
+            None if shared.settings.docker.is_for_swarm => servers.start(endpoint, Begin::WithZone),
+            None => servers.start(endpoint, Begin::AtOnce),
         }
     }
+    drop((present, inherited));
     loop {
         tokio::select! {
             Some(_stopped) = servers.tasks.join_next() => {}
@@ -117,23 +124,28 @@ impl Servers {
     fn follow(&mut self, change: &EndpointChange) {
         match change {
             EndpointChange::Attached(endpoint) if endpoint.is_dockers => {
-                self.start(endpoint, false);
+                self.start(endpoint, Begin::AtOnce);
             }
             EndpointChange::Attached(endpoint) => self.check(endpoint),
             EndpointChange::Detached(endpoint) => self.stop_if_last(endpoint),
-        }
-        let (EndpointChange::Attached(endpoint) | EndpointChange::Detached(endpoint)) = change;
-        if let Some(server) = endpoint.cookie.and_then(|it| self.running.get(&it)) {
-            server.networks_changed.notify_one();
         }
     }
 
     /// If an engine's resolver has drawn our port, the programs send it all queries, and report none.
     fn check(&mut self, endpoint: &Attachment) {
-        let containers = Arc::clone(&self.containers);
+        if endpoint
+            .cookie
+            .is_some_and(|it| self.running.contains_key(&it))
+        {
+            return;
+        }
+        let shared = Arc::clone(&self.shared);
         let (namespace, cookie) = (endpoint.namespace, endpoint.cookie);
         self.checks.spawn_blocking(move || {
-            cookie.filter(|_| matches!(containers.has_server(namespace), Ok(true)))
+            let is_taken =
+                || socket_lists::sockets(&socket_lists::read("udp")).any(|it| it.local == SERVER);
+            let namespace = open(&shared, namespace).ok()?;
+            cookie.filter(|_| matches!(namespace.run(is_taken), Ok(true)))
         });
     }
 
@@ -141,45 +153,32 @@ impl Servers {
         if self.running.contains_key(&cookie) {
             return;
         }
-        let shared = Arc::clone(&self.containers.0);
+        let shared = Arc::clone(&self.shared);
         if let Some(endpoint) = shared
             .directory()
             .iter()
             .find(|it| it.cookie == Some(cookie))
         {
-            self.start(endpoint, false);
+            self.start(endpoint, Begin::AtOnce);
         }
     }
 
-    /// An endpoint has no cookie until Docker has moved its interface into the container. With `waits_for_zone`, Docker's resolver
-    /// goes on answering until the agent knows the names of other nodes.
-    fn start(&mut self, endpoint: &Attachment, waits_for_zone: bool) {
+    /// An endpoint has no cookie until Docker has moved its interface into the container.
+    fn start(&mut self, endpoint: &Attachment, begin: Begin) {
         let Some(cookie) = endpoint.cookie else {
             return;
         };
         self.running.entry(cookie).or_insert_with(|| {
             let server = Server {
-                containers: Arc::clone(&self.containers),
+                shared: Arc::clone(&self.shared),
                 namespace: endpoint.namespace,
                 cookie,
                 is_dockers: endpoint.is_dockers,
-                networks_changed: Arc::default(),
                 stop: CancellationToken::new(),
             };
-            let (own, responder, name) = (
-                server.clone(),
-                Arc::clone(&self.responder),
-                endpoint.name.clone(),
-            );
-            // Stored sockets stay open if the task is dropped, as when the agent stops.
+            let (own, name) = (server.clone(), endpoint.name.clone());
             self.tasks.spawn(async move {
-                if waits_for_zone {
-                    own.containers.0.names.until_ready().await;
-                }
-                own.stop
-                    .run_until_cancelled(own.run(&responder, &name))
-                    .await;
-                own.close();
+                own.stop.run_until_cancelled(own.run(begin, &name)).await;
                 own.report(None);
             });
             server
@@ -187,7 +186,7 @@ impl Servers {
     }
 
     fn stop_if_last(&mut self, detached: &Attachment) {
-        let directory = self.containers.0.directory();
+        let directory = self.shared.directory();
         let mut others = directory.all_of_namespace(detached.namespace);
         if let Some(cookie) = detached.cookie
             && others.all(|other| other.cookie != detached.cookie)
@@ -198,25 +197,39 @@ impl Servers {
     }
 }
 
-/// The server of one namespace.
+/// Keeps the sockets of one namespace.
 #[derive(Clone)]
 struct Server {
-    containers: Arc<Containers>,
+    shared: Arc<Shared>,
     namespace: NamespaceId,
     cookie: u64,
     is_dockers: bool,
-    networks_changed: Arc<Notify>,
     stop: CancellationToken,
 }
 
 impl Server {
-    async fn run(&self, responder: &Arc<Responder>, endpoint: &str) {
-        loop {
-            let Err(error) = self.serve(responder).await;
-            self.close();
-            let is_gone = error.kind() == io::ErrorKind::NotFound;
-            self.report((!is_gone).then(|| self.problem(endpoint, &error)));
-            sleep(RETRY_INTERVAL).await;
+    async fn run(&self, begin: Begin, endpoint: &str) {
+        let names = &self.shared.names;
+        let mut inherited = match begin {
+            Begin::Inherited(sockets) => Some(sockets),
+            Begin::AtOnce => None,
+            Begin::WithZone => {
+                drop(names.is_ready.subscribe().wait_for(|it| *it).await);
+                None
+            }
+        };
+        // Without a server, queries would only wait in the sockets.
+        let mut failure = names.failure.subscribe();
+        while failure.wait_for(Option::is_none).await.is_ok() {
+            let serving = tokio::select! {
+                error = self.serve(inherited.take()) => Some(error),
+                _ = failure.changed() => None,
+            };
+            if let Some(error) = serving {
+                let is_gone = error.kind() == io::ErrorKind::NotFound;
+                self.report((!is_gone).then(|| self.problem(endpoint, &error)));
+                sleep(RETRY_INTERVAL).await;
+            }
         }
     }
 
@@ -246,61 +259,26 @@ impl Server {
     }
 
     fn report(&self, problem: Option<Problem>) {
-        let problems = &self.containers.0.problems;
+        let problems = &self.shared.problems;
         problems.report(Kind::Names, &self.cookie.to_string(), problem);
     }
 
-    async fn serve(&self, responder: &Arc<Responder>) -> io::Result<Infallible> {
-        let sockets = match Listener::Loopback(self.cookie).stored()? {
-            Some(sockets) => sockets,
-            None => self.blocking(Self::bind).await?,
+    async fn serve(&self, inherited: Option<Sockets>) -> io::Error {
+        let sockets = match inherited {
+            Some(sockets) => Ok(sockets),
+            None => self.blocking(Self::bind).await,
         };
-        let sockets = Listening::on_loopback(sockets, self.namespace)?;
-        self.containers
-            .0
-            .names
-            .on_loopback
-            .lock()
-            .insert(self.cookie);
-        self.report(None);
-        tokio::select! {
-            failed = self.store_while_needed(&sockets) => failed,
-            error = sockets.answer(responder) => Err(error),
-            error = self.watch() => Err(error),
-        }
-    }
-
-    /// Queries wait in stored sockets. Other sockets close with the agent, and the programs leave the queries to Docker's resolver.
-    async fn store_while_needed(&self, sockets: &Listening) -> io::Result<Infallible> {
-        let (shared, listener) = (&self.containers.0, Listener::Loopback(self.cookie));
-        let mut in_docker = shared.names.in_docker.subscribe();
-        let mut with_policies = shared.names.with_policies.subscribe();
-        loop {
-            match must_wait(shared, self.namespace) {
-                Some(true) if !listener.is_stored() => listener.store(sockets.descriptors())?,
-                Some(false) => listener.close(),
-                Some(true) | None => {}
+        match sockets.and_then(|it| Served::new(&self.shared.names, it, Some(self.namespace))) {
+            Ok(_served) => {
+                self.report(None);
+                self.watch().await
             }
-            tokio::select! {
-                _ = in_docker.changed() => {}
-                _ = with_policies.changed() => {}
-                () = self.networks_changed.notified() => {}
-            }
+            Err(error) => error,
         }
-    }
-
-    fn close(&self) {
-        self.containers
-            .0
-            .names
-            .on_loopback
-            .lock()
-            .remove(&self.cookie);
-        Listener::Loopback(self.cookie).close();
     }
 
     fn bind(&self) -> io::Result<Sockets> {
-        let namespace = self.containers.open(self.namespace)?;
+        let namespace = open(&self.shared, self.namespace)?;
         // The kernel gives the inode of a namespace that has ended to the next one.
         if namespace.cookie().map_err(io::Error::other)? != self.cookie {
             return Err(io::ErrorKind::NotFound.into());
@@ -330,7 +308,7 @@ impl Server {
     }
 
     fn path(&self) -> io::Result<PathBuf> {
-        Ok(self.containers.open(self.namespace)?.name().into())
+        Ok(open(&self.shared, self.namespace)?.name().into())
     }
 
     async fn is_at(&self, path: &Path) -> bool {
@@ -343,6 +321,14 @@ impl Server {
         let (server, _turn) = (self.clone(), THREADS.acquire().await);
         spawn_blocking(move || task(&server)).await?
     }
+}
+
+fn open(shared: &Shared, id: NamespaceId) -> io::Result<Namespace> {
+    let endpoint = shared.directory().all_of_namespace(id).next().cloned();
+    let found = endpoint.map(|it| Namespace::find(&it.netns, id));
+    let namespace = found.transpose().map_err(io::Error::other)?.flatten();
+    let gone = "the container's network namespace no longer exists";
+    namespace.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, gone))
 }
 
 /// `servers` is the number of UDP sockets of DNS servers that the namespace has afterwards.
@@ -372,5 +358,6 @@ fn bind_at(address: SocketAddr) -> io::Result<Sockets> {
     let tcp = bound(Type::STREAM)?;
     tcp.listen(BACKLOG)?;
     let udp = UdpSocket::from(bound(Type::DGRAM)?);
+    set_receive_buffer(&udp, RECEIVE_BUFFER)?;
     Ok((udp, tcp.into()))
 }

@@ -1,174 +1,122 @@
-//! The DNS server for this node's containers. With managers, `member::relay` and `member::watcher` fill its zone; in a
-//! static cluster, [`sync_static_zone`] does.
+//! Names for this node's containers. A process of its own answers them, the `server`, which outlives the agent. The agent binds its
+//! sockets (`listeners`, `loopback`), sends it all that it must know (`update`), and replaces it (`supervision`).
+//!
+//! With managers, `member::relay` and `member::watcher` fill the zone; in a static cluster, [`sync_static_zone`] does.
 
 mod clients;
-mod engine;
-mod handover;
+mod connected;
 mod leftovers;
+mod listeners;
 mod loopback;
-mod reach;
-mod stored;
+mod server;
+mod supervision;
 #[cfg(test)]
 mod tests;
+mod update;
 
-use std::{
-    collections::BTreeMap,
-    io,
-    net::{IpAddr, SocketAddr},
-    path::Path,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, net::IpAddr, sync::Arc};
 
-use clients::Containers;
 pub(crate) use clients::inside as client_inside;
 use futures_util::FutureExt as _;
-pub(crate) use handover::release_clients;
 use leftovers::remove_leftovers;
 pub(super) use loopback::Inputs as LoopbackInputs;
-use overlay_dns::{Endpoint, NetworkFacts, Responder, Servers, serve};
-use overlay_model::{Attachment, Desired, OverlayAddress, Vni};
-use stored::Listener;
-use tokio::{sync::mpsc, time::sleep};
+use overlay_api::types::{NameServer, NamesStatus};
+use overlay_config::Settings;
+use overlay_dns::{Endpoint, NetworkFacts};
+use overlay_model::{Attachment, Desired, OverlayAddress, Vni, chain};
+pub use server::{DNS_OPENER, DNS_SERVER, open_for_dns_server, serve_dns};
+use tokio::sync::mpsc;
+use tracing::warn;
 
 use crate::{
-    host_network::{DNS_ADDRESSES, DNS_PORT, has_ipv6},
+    host_network::{
+        DNS_ADDRESSES, DNS_PORT,
+        dns_server::{self, Inherited},
+        has_ipv6,
+    },
     owner::EndpointChange,
     shared::{Names, Shared},
 };
 
-const RESOLV_CONF: &str = "/etc/resolv.conf";
-
-/// How long queries wait for the names of other nodes after a start. Resolvers give up after 5 s.
-const COMPLETE_WITHIN: Duration = Duration::from_millis(2500);
-
-/// Runs the DNS server and removes stale `resolv.conf` files, until the future is dropped.
-pub(super) async fn run(shared: Arc<Shared>, inputs: LoopbackInputs) -> io::Result<()> {
-    let leftovers = remove_leftovers(Arc::clone(&shared)).map(Ok);
-    tokio::try_join!(leftovers, answer_queries(shared, inputs)).map(drop)
-}
-
-async fn answer_queries(shared: Arc<Shared>, inputs: LoopbackInputs) -> io::Result<()> {
-    let settings = &shared.settings.dns;
-    if !settings.enabled {
-        drop(inputs);
-        stored::close_all_but(std::iter::empty(), false);
-        return std::future::pending().await;
+/// Takes over from the running server. It has a namespace afterwards if it listens on a default address and the default port.
+pub(super) fn inherit(settings: &Settings) -> Inherited {
+    if !settings.dns.enabled {
+        dns_server::stop(&settings.run_dir);
+        return Inherited::default();
     }
-    close_unwanted(&shared);
-    let _restart = handover::RestartGuard(&shared);
-    let names = &shared.names;
-    let file = Path::new(RESOLV_CONF);
-    let (servers, watcher) = Servers::of_file(file, &settings.addresses, &settings.upstream);
-    let servers = names.servers.get_or_init(|| servers).clone();
-    let containers = Arc::new(Containers(Arc::clone(&shared)));
-    let responder = Responder::new(
-        names.zone.subscribe(),
-        Arc::clone(&containers) as _,
-        Arc::clone(&containers) as _,
-        servers,
-        settings.ttl_s,
-        Arc::clone(&names.counters),
-    );
-    let responder = Arc::new(responder.starting_with(names.is_ready.subscribe()));
-    let for_containers = answer_inside(&shared, Arc::clone(&responder));
-    let on_loopback = loopback::run(containers, Arc::clone(&responder), inputs);
-    let for_host = answer_on_host(&shared, responder);
-    let deadline = sleep(COMPLETE_WITHIN).map(|()| names.start_answering());
-    let others = async {
-        Ok(tokio::join!(
-            for_containers,
-            for_host,
-            watcher.run(),
-            deadline
-        ))
-    };
-    tokio::try_join!(on_loopback, others).map(drop)
+    let mut inherited = dns_server::inherit(&settings.run_dir);
+    let usual = configured(settings).filter(|address| DNS_ADDRESSES.contains(address));
+    let usual: Vec<IpAddr> = usual.collect();
+    if usual.is_empty() || settings.dns.port != DNS_PORT || !settings.outside.enabled {
+        inherited.namespace = None;
+    } else if inherited.namespace.is_none()
+        && let Err(error) = listeners::create_namespace(&usual, &mut inherited)
+    {
+        warn!(
+            error = chain(&*error),
+            "could not create the DNS namespace; DNS queries from containers will go through the host's firewall"
+        );
+    }
+    inherited
 }
 
-fn close_unwanted(shared: &Shared) {
-    let settings = &shared.settings.dns;
-    let addresses = addresses_on_host(shared).into_iter();
-    let on_host = addresses.map(|address| Listener::Host(SocketAddr::new(address, settings.port)));
-    let inside = addresses_inside(shared).into_iter();
-    let inside = inside.map(|address| Listener::Inside(SocketAddr::new(address, DNS_PORT)));
-    let endpoints = shared.directory().list();
-    let containers = endpoints.iter().filter_map(|it| it.cookie);
-    let wanted = on_host
-        .chain(inside)
-        .chain(containers.map(Listener::Loopback));
-    stored::close_all_but(wanted, shared.dns_namespace.is_some());
+/// Keeps a DNS server running and removes stale `resolv.conf` files, until the future is dropped.
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    inherited: Inherited,
+    inputs: LoopbackInputs,
+) -> io::Result<()> {
+    let leftovers = remove_leftovers(Arc::clone(&shared));
+    if !shared.settings.dns.enabled {
+        drop(inputs);
+        return leftovers.map(Ok).await;
+    }
+    let mut sockets = inherited.sockets;
+    let listening = listeners::keep(&shared, &mut sockets);
+    let in_containers = loopback::run(&shared, sockets, inputs);
+    let supervising = supervision::run(&shared);
+    let others = async { Ok(tokio::join!(leftovers, listening, supervising)) };
+    tokio::try_join!(in_containers, others).map(drop)
 }
 
 /// A kernel that was booted with `ipv6.disable=1` cannot have the default IPv6 address.
-fn configured(shared: &Shared) -> impl Iterator<Item = IpAddr> {
-    let all = shared.settings.dns.addresses.iter().copied();
+fn configured(settings: &Settings) -> impl Iterator<Item = IpAddr> {
+    let all = settings.dns.addresses.iter().copied();
     all.filter(|address| address.is_ipv4() || has_ipv6() || !DNS_ADDRESSES.contains(address))
 }
 
 /// Where the server listens. The default addresses belong to the gateway, which only exists with outside access.
 pub(crate) fn addresses(shared: &Shared) -> Vec<IpAddr> {
-    configured(shared)
+    configured(&shared.settings)
         .filter(|address| shared.settings.outside.enabled || !DNS_ADDRESSES.contains(address))
         .collect()
 }
 
-/// Where the server listens in its own namespace.
-fn addresses_inside(shared: &Shared) -> Vec<IpAddr> {
-    configured(shared)
-        .filter(|address| shared.dns_namespace.is_some() && DNS_ADDRESSES.contains(address))
-        .collect()
-}
-
-/// Where the server listens in the host's namespace. A socket there keeps dockerd from publishing port 53, so the addresses of the
-/// server's own namespace are only added while containers cannot reach it.
-fn addresses_on_host(shared: &Shared) -> Vec<IpAddr> {
-    let mut addresses = addresses(shared);
-    if !*shared.names.is_cut_off.borrow() {
-        let inside = addresses_inside(shared);
-        addresses.retain(|address| !inside.contains(address));
+/// For `status`, `doctor` and the metrics; `None` if DNS is disabled.
+pub(crate) fn status(shared: &Shared) -> Option<NamesStatus> {
+    if !shared.settings.dns.enabled {
+        return None;
     }
-    addresses
-}
-
-async fn answer_on_host(shared: &Shared, responder: Arc<Responder>) {
-    let mut is_cut_off = shared.names.is_cut_off.subscribe();
-    loop {
-        let serving = serve(
-            Arc::clone(&responder),
-            addresses_on_host(shared),
-            shared.settings.dns.port,
-            shared.names.listeners.clone(),
-            Arc::new(|place| Listener::Host(place).stored_or(|| overlay_dns::bind(place))),
-        );
-        tokio::select! {
-            () = serving => return,
-            _ = is_cut_off.changed() => close_unwanted(shared),
-        }
-    }
-}
-
-/// Answers containers in the DNS server's own namespace, if it has one.
-async fn answer_inside(shared: &Shared, responder: Arc<Responder>) {
-    let Some(namespace) = &shared.dns_namespace else {
-        return;
+    let (names, wanted) = (&shared.names, addresses(shared));
+    let (server, failure) = (names.server.lock().clone(), names.failure.borrow().clone());
+    let at = |address| {
+        let error = names.errors.lock().get(&address).cloned().flatten();
+        let problem = if wanted.contains(&address) {
+            failure.clone().or(error)
+        } else {
+            Some(format!("{address} needs outside access (outside.enabled)"))
+        };
+        NameServer { address, problem }
     };
-    let namespace = Arc::clone(namespace);
-    let bind_there = move |place| {
-        Listener::Inside(place).stored_or(|| {
-            let bound = namespace.run(|| overlay_dns::bind(place));
-            bound.map_err(io::Error::other)?
-        })
-    };
-    let listeners = shared.names.inside.clone();
-    serve(
-        responder,
-        addresses_inside(shared),
-        DNS_PORT,
-        listeners,
-        Arc::new(bind_there),
-    )
-    .await;
+    // Without outside access, the default addresses only matter if there are no others.
+    let shown = configured(&shared.settings).filter(|it| wanted.is_empty() || wanted.contains(it));
+    Some(NamesStatus {
+        servers: shown.map(at).collect(),
+        addresses: names.zone().addresses() as u64,
+        upstream: server.upstream,
+        pid: server.pid,
+        restarts: server.restarts,
+    })
 }
 
 /// Keeps the zone in sync with this node's endpoints until the owner ends.
@@ -181,18 +129,18 @@ pub(crate) async fn sync_static_zone(
     names.change(|zone| zone.set_networks(&networks(&desired)));
     let present = shared.directory().all();
     for attachment in present.values() {
-        update(names, attachment, true);
+        set_names(names, attachment, true);
     }
     names.start_answering();
     while let Some(change) = changes.recv().await {
         match change {
-            EndpointChange::Attached(attachment) => update(names, &attachment, true),
-            EndpointChange::Detached(attachment) => update(names, &attachment, false),
+            EndpointChange::Attached(attachment) => set_names(names, &attachment, true),
+            EndpointChange::Detached(attachment) => set_names(names, &attachment, false),
         }
     }
 }
 
-fn update(names: &Names, attachment: &Attachment, is_here: bool) {
+fn set_names(names: &Names, attachment: &Attachment, is_here: bool) {
     for address in attachment.addresses() {
         let vni = attachment.vni;
         let endpoint =

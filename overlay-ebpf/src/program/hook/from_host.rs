@@ -81,10 +81,6 @@ pub(crate) fn decide<const IS_DNS: bool>(
     if admission::is_multicast(&packet.destination) {
         return Ok(Verdict::PASS);
     }
-    // "Port unreachable" would fail a DNS query that the restarted agent can still answer.
-    if outbound::is_dns_refusal(frame, packet) && map::socket::is_dns_awaited() {
-        return Err(Reason::DnsRestart);
-    }
     let Some(container) = map::transit::endpoint_of(&packet.destination) else {
         if IS_DNS || !map::transit::is_entry(&packet.destination) {
             return Err(Reason::UnusedTransitAddress);

@@ -166,8 +166,8 @@ fn redirect(
         Decision::Dns => {
             let port = agents_port(sock);
             if port.is_none() {
-                // Docker's resolver answers while the agent is down.
-                if namespace.flags & NAMESPACE_DOCKER != 0 && !map::socket::is_dns_awaited() {
+                // Docker's resolver answers if we have no server.
+                if namespace.flags & NAMESPACE_DOCKER != 0 {
                     return ALLOW;
                 }
                 map::socket::note_dns_wanted(cookie);

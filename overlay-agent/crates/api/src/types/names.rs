@@ -12,6 +12,11 @@ pub struct NamesStatus {
     pub addresses: u64,
     /// Addresses and ports of the resolvers for names outside the cluster.
     pub upstream: Vec<SocketAddr>,
+    /// The process ID of the DNS server; `None` until it has taken over from that of the earlier agent, and if it cannot start.
+    pub pid: Option<u32>,
+    /// How often this agent has replaced a DNS server that had ended or hung.
+    #[serde(default)]
+    pub restarts: u64,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

@@ -1,5 +1,7 @@
 //! Output of `overlay status`.
 
+use std::collections::BTreeSet;
+
 use overlay_api::types::{
     AuditSummary, Balancing, ClusterStatus, EncryptionStatus, GossipStatus, ManagerInfo, MapUse,
     MissingFeature, Mode, NamesStatus, PeerPath, Status,
@@ -141,7 +143,10 @@ fn names(status: &NamesStatus) -> String {
     let mut text = if answering.is_empty() {
         String::new()
     } else {
-        let servers = answering.join(", ");
+        let mut servers = answering.join(", ");
+        if status.restarts > 0 {
+            servers = format!("{servers}, after {}", count(status.restarts, "restart"));
+        }
         fact(
             "DNS",
             &format!(
@@ -151,7 +156,7 @@ fn names(status: &NamesStatus) -> String {
         )
     };
     let problems = status.servers.iter().filter_map(|it| it.problem.as_ref());
-    for problem in problems {
+    for problem in BTreeSet::from_iter(problems) {
         text.push_str(&fact("DNS error", problem));
     }
     text

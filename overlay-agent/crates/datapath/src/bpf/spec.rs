@@ -239,7 +239,6 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::Listener).sized(endpoints.saturating_mul(LISTENERS)),
         MapSpec::new::<(), ()>(map::MEMBERSHIP, MapType::RingBuf),
         MapSpec::new::<(), ()>(map::DNS_WANTED, MapType::RingBuf),
-        MapSpec::new::<u32, u32>(map::DNS_AWAITED, MapType::Array).declared(1),
         MapSpec::new::<u32, u32>(map::CACHE_EPOCH, MapType::Array).declared(1),
         MapSpec::new::<u32, u32>(map::FLOW_EPOCH, MapType::Array),
         MapSpec::new::<u32, u64>(map::PORT_BITS, MapType::Array).declared(PORT_WORDS),

@@ -57,7 +57,8 @@ const DOCKERS_TTL: u32 = 600;
 
 /// Reaches the engines' resolvers in the namespaces of containers. All methods block.
 pub trait EngineSockets: Debug + Send + Sync + 'static {
-    /// A socket in the namespace that is connected to the resolver; `None` if there is no resolver.
+    /// A socket in the namespace that is connected to the resolver, with room for the replies to a burst of queries; `None` if
+    /// there is no resolver.
     fn datagrams(&self, namespace: NamespaceId) -> io::Result<Option<UdpSocket>>;
 
     /// A TCP connection to the resolver.

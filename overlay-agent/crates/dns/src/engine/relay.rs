@@ -11,13 +11,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::waiting::Waiting;
-use crate::{
-    exchange::{self, Question},
-    server::set_receive_buffer,
-};
-
-/// Holds the replies to a burst of queries.
-const RECEIVE_BUFFER: usize = 4 << 20;
+use crate::exchange::{self, Question};
 
 #[derive(Debug)]
 pub(super) struct Relay {
@@ -37,7 +31,6 @@ impl Relay {
         namespace: NamespaceId,
         waiting: Arc<Waiting>,
     ) -> io::Result<Self> {
-        set_receive_buffer(&socket, RECEIVE_BUFFER)?;
         socket.set_nonblocking(true)?;
         let socket = Arc::new(UdpSocket::from_std(socket)?);
         let refused = CancellationToken::new();

@@ -39,6 +39,15 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
+    /// Earlier servers have counted what the socket has dropped so far.
+    pub(super) fn of(socket: &UdpSocket) -> Self {
+        let [.., dropped] = getsockopt(socket, MemoryInfo).unwrap_or_default();
+        Self {
+            dropped,
+            ..Self::default()
+        }
+    }
+
     /// Notes a datagram. Returns how many the kernel has dropped since the last call.
     pub(super) fn note(&mut self, socket: &UdpSocket) -> u32 {
         self.received = self.received.wrapping_add(1);

@@ -9,6 +9,7 @@ use tokio::{
     task::JoinSet,
     time::timeout,
 };
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, trace};
 
 use crate::{
@@ -19,20 +20,24 @@ use crate::{
 /// How long a connection may be silent, also in the middle of a message.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a retired server waits for a further query on a connection.
+const LAST_CALL: Duration = Duration::from_millis(100);
+
 /// Pause after a failed `accept`, as when no file descriptor is free.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Answers until the task is dropped; returns the error if it cannot.
 pub(super) async fn serve(
-    responder: Arc<Responder>,
+    responder: &Arc<Responder>,
     listener: &TcpListener,
     container: Option<NamespaceId>,
-) -> io::Error {
+    retired: &CancellationToken,
+) {
     let mut connections = JoinSet::new();
-    loop {
+    while !retired.is_cancelled() {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             Some(_) = connections.join_next() => continue,
+            () = retired.cancelled() => continue,
         };
         let (stream, source) = match accepted {
             Ok(accepted) => accepted,
@@ -47,20 +52,22 @@ pub(super) async fn serve(
             responder.counters.dropped.add();
             continue;
         };
-        let responder = Arc::clone(&responder);
+        let (responder, retired) = (Arc::clone(responder), retired.clone());
         connections.spawn(async move {
-            if let Err(error) = serve_connection(&responder, stream, source).await {
+            if let Err(error) = serve_connection(&responder, stream, source, &retired).await {
                 trace!(error = chain(&error), "DNS connection closed");
             }
             drop(permit);
         });
     }
+    connections.join_all().await;
 }
 
 async fn serve_connection(
     responder: &Responder,
     mut stream: TcpStream,
     source: Source,
+    retired: &CancellationToken,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
     loop {
@@ -79,6 +86,10 @@ async fn serve_connection(
         let length = u16::try_from(reply.len()).map_err(io::Error::other)?;
         let framed = [&length.to_be_bytes()[..], &reply].concat();
         timeout(IDLE_TIMEOUT, stream.write_all(&framed)).await??;
+        // Clients know this end: Docker's resolver closes each connection after 128 replies.
+        if retired.is_cancelled() && timeout(LAST_CALL, stream.peek(&mut [0])).await.is_err() {
+            return Ok(());
+        }
     }
 }
 

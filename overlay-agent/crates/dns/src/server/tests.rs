@@ -1,4 +1,7 @@
-use std::net::Ipv4Addr;
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    time::Duration,
+};
 
 use hickory_proto::{
     op::{Edns, Message, MessageType, OpCode, Query, ResponseCode},
@@ -8,6 +11,7 @@ use overlay_model::DnsCounts;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
+    task::JoinSet,
     time::timeout,
 };
 
@@ -23,7 +27,8 @@ const SOON: Duration = Duration::from_secs(20);
 struct Running {
     responder: Arc<Responder>,
     socket_address: SocketAddr,
-    _tasks: JoinSet<io::Error>,
+    retired: CancellationToken,
+    tasks: JoinSet<()>,
 }
 
 impl Running {
@@ -37,14 +42,16 @@ impl Running {
             }
         };
         let socket_address = udp.local_addr().unwrap();
-        let mut tasks = JoinSet::new();
-        tasks.spawn(udp::serve(Arc::clone(&responder), udp.into(), None));
-        let for_tcp = Arc::clone(&responder);
-        tasks.spawn(async move { tcp::serve(for_tcp, &tcp, None).await });
+        let sockets = (udp.into_std().unwrap(), tcp.into_std().unwrap());
+        let listening = Listening::new(sockets, None).unwrap();
+        let (retired, mut tasks) = (CancellationToken::new(), JoinSet::new());
+        let own = (Arc::clone(&responder), retired.clone());
+        tasks.spawn(async move { listening.answer(&own.0, &own.1).await });
         Self {
             responder,
             socket_address,
-            _tasks: tasks,
+            retired,
+            tasks,
         }
     }
 
@@ -377,37 +384,25 @@ async fn of_many_questions_none_is_lost() {
 }
 
 #[tokio::test]
-async fn an_address_that_is_taken_or_not_there_yet_is_reported_and_tried_again() {
-    // Other tests take free ports of the usual address.
-    let here = IpAddr::from([127, 0, 0, 53]);
-    let holder = UdpSocket::bind((here, 0)).await.unwrap();
-    let port = holder.local_addr().unwrap().port();
-    let (listeners, mut news) = watch::channel(ListenerErrors::new());
-    let nowhere: IpAddr = "192.0.2.53".parse().unwrap();
-    let responder = Arc::new(responder(zone(), &[BLUE], Servers::fixed(&[])));
-    let mut tasks = JoinSet::new();
-    tasks.spawn(serve(
-        responder,
-        vec![here, nowhere],
-        port,
-        listeners,
-        Arc::new(bind),
-    ));
+async fn a_retired_server_answers_what_it_has_taken_and_then_ends() {
+    let upstream = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let servers = Servers::fixed(&[upstream.local_addr().unwrap()]);
+    let server = Running::start(zone(), &[BLUE], servers).await;
+    let (client, mut buffer) = (server.client().await, [0; 512]);
+    let mut stream = TcpStream::connect(server.socket_address).await.unwrap();
+    let own = bytes("box.", RecordType::A);
+    query_over_tcp(&mut stream, &own).await;
+    let outside = bytes("example.com.", RecordType::A);
+    client.send(&outside).await.unwrap();
+    let (length, asker) = upstream.recv_from(&mut buffer).await.unwrap();
 
-    let all = timeout(SOON, news.wait_for(|listeners| listeners.len() == 2))
-        .await
-        .unwrap()
-        .unwrap()
-        .clone();
-    let reason = |address| all[&address].clone().unwrap();
-    assert!(reason(here).contains("in use"), "{}", reason(here));
-    assert!(
-        reason(nowhere).contains("not assigned to any interface"),
-        "{}",
-        reason(nowhere)
-    );
+    server.retired.cancel();
 
-    drop(holder);
-    let opened = news.wait_for(|listeners| listeners.get(&here) == Some(&None));
-    timeout(SOON, opened).await.unwrap().unwrap();
+    buffer[2] |= 0x80;
+    upstream.send_to(&buffer[..length], asker).await.unwrap();
+    let reply = timeout(SOON, client.recv(&mut buffer)).await.unwrap();
+    assert_eq!(reply.unwrap(), length);
+    let reply = Message::from_vec(&query_over_tcp(&mut stream, &own).await).unwrap();
+    assert_eq!(data(&reply), ["10.1.0.2"]);
+    timeout(SOON, server.tasks.join_all()).await.unwrap();
 }

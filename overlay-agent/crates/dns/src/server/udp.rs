@@ -7,6 +7,7 @@ use tokio::{
     net::UdpSocket,
     task::{JoinSet, coop::consume_budget},
 };
+use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::backlog::Backlog;
@@ -21,27 +22,36 @@ thread_local! {
     static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; MAX_MESSAGE_SIZE.into()]);
 }
 
-/// Answers until the socket fails; returns the error.
 pub(super) async fn serve(
-    responder: Arc<Responder>,
-    socket: Arc<UdpSocket>,
+    responder: &Arc<Responder>,
+    socket: &Arc<UdpSocket>,
     container: Option<NamespaceId>,
-) -> io::Error {
+    retired: &CancellationToken,
+) {
     let mut forwarding = JoinSet::new();
-    let mut backlog = Backlog::default();
-    loop {
-        if let Err(error) = socket.readable().await {
-            return error;
-        }
+    let reading = read(responder, socket, container, &mut forwarding);
+    retired.run_until_cancelled(reading).await;
+    forwarding.join_all().await;
+}
+
+/// Only ends with the runtime.
+async fn read(
+    responder: &Arc<Responder>,
+    socket: &Arc<UdpSocket>,
+    container: Option<NamespaceId>,
+    forwarding: &mut JoinSet<()>,
+) {
+    let mut backlog = Backlog::of(socket);
+    while socket.readable().await.is_ok() {
         BUFFER.with_borrow_mut(|buffer| match socket.try_recv_from(buffer) {
             Ok((length, sender)) => {
-                responder.counters.add_lost(backlog.note(&socket));
+                responder.counters.add_lost(backlog.note(socket));
                 if container.is_none() && backlog.is_flood(sender.ip()) {
                     responder.counters.add_lost(1);
                 } else {
                     let source = Source::of(sender, container);
                     let step = responder.handle(&buffer[..length], source, Transport::Udp);
-                    carry_out(step, &responder, &socket, sender, &mut forwarding);
+                    carry_out(step, responder, socket, sender, forwarding);
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => backlog.note_empty(),

@@ -1,12 +1,13 @@
 //! The upstream resolvers: those of the host, read again when its configuration changes.
 //!
-//! Reads the file every second. Runs until it is dropped.
+//! Reads the file every second.
 
 use std::{
     fs, io,
     net::{IpAddr, SocketAddr, SocketAddrV6},
     path::{Path, PathBuf},
     sync::Arc,
+    thread,
     time::Duration,
 };
 
@@ -86,16 +87,16 @@ pub struct ResolvConfWatcher {
 }
 
 impl ResolvConfWatcher {
-    /// Reads the file again and again.
-    pub async fn run(mut self) {
+    /// Reads the file again and again. It needs a thread of its own, because the disk may hang.
+    pub fn run(mut self) -> ! {
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            thread::sleep(POLL_INTERVAL);
             self.reload();
         }
     }
 
     pub(super) fn reload(&mut self) {
-        let text = match overlay_files::blocking(|| fs::read(&self.path)) {
+        let text = match fs::read(&self.path) {
             // Comments may be in any encoding.
             Ok(text) => String::from_utf8_lossy(&text).into_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),

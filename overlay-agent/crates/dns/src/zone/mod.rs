@@ -3,6 +3,7 @@
 //! A zone is a value. Queries are answered from a copy, which costs only a list of the networks; the original keeps
 //! changing, a few kilobytes at a time. Not here: the clients and the format of queries.
 
+mod changes;
 mod network;
 mod sharded;
 #[cfg(test)]
@@ -16,19 +17,21 @@ use std::{
     sync::Arc,
 };
 
+pub use changes::ZoneChanges;
 pub use network::{NetworkFacts, Origin};
 pub(crate) use network::{NetworkNames, Target};
 use overlay_model::{
     Claim, ClusterService, ClusterView, DockerState, EndpointMode, OverlayAddress, Protocol,
     ServiceId, TaskClaim, TaskState, Vni, policy,
 };
+use serde::{Deserialize, Serialize};
 use sharded::Sharded;
 
 /// Digits of a container's identifier that Docker accepts as its name.
 const ID_DIGITS: usize = 12;
 
 /// The names of one endpoint.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Endpoint {
     /// Its name as given.
     pub(crate) name: Arc<str>,
@@ -214,9 +217,16 @@ impl Zone {
         facts.is_some_and(|facts| facts.is_internal)
     }
 
-    /// Whether a name of a network stands for several services or containers, like the `db` of two stacks. It visits all names.
-    pub fn has_shared_names(&self, vni: Vni) -> bool {
-        self.names(vni).is_some_and(NetworkNames::has_shared_names)
+    /// The endpoints that other nodes have reported.
+    pub fn remote_endpoints(&self) -> Vec<(OverlayAddress, Arc<Endpoint>)> {
+        let mut all = Vec::new();
+        for (&vni, names) in &self.networks {
+            for address in names.taken() {
+                let endpoint = names.slots.get(&address).and_then(|it| it.remote.clone());
+                all.extend(endpoint.map(|it| (OverlayAddress { vni, address }, it)));
+            }
+        }
+        all
     }
 
     /// The names of a network; `None` if there is no such network.

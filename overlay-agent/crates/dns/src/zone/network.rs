@@ -4,6 +4,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use ipnet::IpNet;
 use overlay_model::{ClusterNetwork, EndpointMode, FoundBy, ServiceId, TaskState};
+use serde::{Deserialize, Serialize};
 
 use super::{Endpoint, Service, Sharded};
 
@@ -11,7 +12,7 @@ use super::{Endpoint, Service, Sharded};
 const TASKS: &str = "tasks.";
 
 /// What is known of a network itself.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NetworkFacts {
     pub name: String,
     pub subnets: Vec<IpNet>,
@@ -42,10 +43,10 @@ pub enum Origin {
 }
 
 /// What both sides report of one address.
-#[derive(Clone, Debug, Default)]
-struct Slot {
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct Slot {
     local: Option<Arc<Endpoint>>,
-    remote: Option<Arc<Endpoint>>,
+    pub(super) remote: Option<Arc<Endpoint>>,
 }
 
 impl Slot {
@@ -54,20 +55,12 @@ impl Slot {
     }
 }
 
-/// What a name stands for.
-#[derive(Clone, Copy, Eq, PartialEq)]
-enum Owner<'a> {
-    Service(ServiceId),
-    /// An endpoint that is no task, by its identifier.
-    Endpoint(&'a str),
-}
-
 /// The names and addresses of one network.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NetworkNames {
     /// `None` until the network itself is known: until then its names are not answered.
     pub(super) facts: Option<Arc<NetworkFacts>>,
-    slots: Sharded<IpAddr, Slot>,
+    pub(super) slots: Sharded<IpAddr, Slot>,
     /// Addresses by lower-case name.
     pub(super) names: Sharded<Arc<str>, Vec<IpAddr>>,
     tasks: Sharded<(ServiceId, TaskState), Vec<IpAddr>>,
@@ -128,11 +121,15 @@ impl NetworkNames {
     /// Sets the endpoint that `origin` reports at an address.
     pub(super) fn set(&mut self, address: IpAddr, origin: Origin, endpoint: Option<Arc<Endpoint>>) {
         let mut slot = self.slots.get(&address).cloned().unwrap_or_default();
-        let before = slot.winner().cloned();
         match origin {
             Origin::Local => slot.local = endpoint,
             Origin::Remote => slot.remote = endpoint,
         }
+        self.set_slot(address, slot);
+    }
+
+    pub(super) fn set_slot(&mut self, address: IpAddr, slot: Slot) {
+        let before = self.slots.get(&address).and_then(Slot::winner).cloned();
         let after = slot.winner().cloned();
         self.slots
             .set(address, Some(slot).filter(|slot| slot.winner().is_some()));
@@ -144,10 +141,10 @@ impl NetworkNames {
             None => Vec::new(),
         };
         let (old, new) = (keys(&before), keys(&after));
-        for key in old.iter().filter(|key| !new.contains(key)) {
+        for key in old.iter().filter(|key| new.binary_search(key).is_err()) {
             self.names.take(key, &address);
         }
-        for key in new.iter().filter(|key| !old.contains(key)) {
+        for key in new.iter().filter(|key| old.binary_search(key).is_err()) {
             self.names.add(Arc::clone(key), address);
         }
         let [old, new] = [before, after].map(|it| it?.task.map(|task| (task.service, task.state)));
@@ -320,23 +317,6 @@ impl NetworkNames {
             Some(first) => holders.all(|other| other.id == first.id),
             None => true,
         }
-    }
-
-    /// Whether any name stands for several services or containers. A service and its tasks count as one.
-    pub(super) fn has_shared_names(&self) -> bool {
-        let is_shared = |name: &Arc<str>| {
-            let services = self.services.get(name).into_iter().flatten();
-            let addresses = self.names.get(name).into_iter().flatten();
-            let endpoints = addresses.filter_map(|address| self.endpoint(*address));
-            let mut owners =
-                (services.map(|it| Owner::Service(it.id))).chain(endpoints.map(|it| {
-                    it.task
-                        .map_or(Owner::Endpoint(&it.id), |task| Owner::Service(task.service))
-                }));
-            let first = owners.next();
-            owners.any(|other| Some(other) != first)
-        };
-        self.services.keys().chain(self.names.keys()).any(is_shared)
     }
 
     /// Whether an address belongs to a subnet of this network.

@@ -7,6 +7,8 @@ use std::{
     sync::Arc,
 };
 
+use overlay_model::differences;
+
 /// Number of shards. A change copies one shard and the list of all, which at 100 000 entries cost about the same.
 const SHARDS: usize = 256;
 
@@ -59,6 +61,21 @@ impl<K: Clone + Ord + Hash, V: Clone> Sharded<K, V> {
         if self.part(&key).insert(key, value).is_none() {
             self.length += 1;
         }
+    }
+
+    /// The entries that differ from those of an earlier copy. It only visits the shards that have changed.
+    pub(super) fn changes_since(&self, before: &Self) -> Vec<(K, Option<V>)>
+    where
+        V: PartialEq,
+    {
+        let (empty, mut changes) = (Arc::default(), Vec::new());
+        for at in 0..SHARDS {
+            let [old, new] = [before, self].map(|it| it.shards.get(at).unwrap_or(&empty));
+            if !Arc::ptr_eq(old, new) {
+                changes.extend(differences(old, new));
+            }
+        }
+        changes
     }
 
     fn part(&mut self, key: &K) -> &mut BTreeMap<K, V> {

@@ -35,34 +35,32 @@ fn endpoints_with_one_name_are_found_all() {
     );
 }
 
-#[test]
-fn a_name_is_shared_if_it_has_several_owners() {
-    let with_alias = |alias: &str, claim: Claim| Claim {
-        aliases: vec![alias.to_owned()],
-        ..claim
-    };
-    let mut unique = zone();
-    assert!(unique.has_shared_names(vni(BLUE)));
-    assert!(!unique.has_shared_names(vni(RED)));
-    unique.set_endpoint(place(BLUE, "10.1.0.4"), Origin::Remote, None);
-    for (name, address) in [("web.8", "10.1.0.18"), ("web.9", "10.1.0.19")] {
-        let claim = with_alias("web", claim(BLUE, name, address));
-        put(&mut unique, &task(claim, 1, TaskState::Running));
+proptest::proptest! {
+    #[test]
+    fn a_copy_that_gets_the_changes_gives_the_same_answers(
+        steps in proptest::collection::vec((0..6_u8, 0..4_u8, 0..4_u8, proptest::bool::ANY), 0..40),
+    ) {
+        let (mut zone, mut sent, mut copy) = (zone(), Zone::default(), Zone::default());
+        for (kind, host, name, is_sent) in steps {
+            let address = format!("10.1.0.{host}");
+            let endpoint = task(claim(BLUE, &format!("n{name}"), &address), name.into(), TaskState::Running);
+            let origin = if kind % 2 == 0 { Origin::Local } else { Origin::Remote };
+            match kind {
+                0..4 => zone.set_endpoint(place(BLUE, &address), origin, (kind < 2).then(|| (&endpoint).into())),
+                4 => zone.set_view(&view(vec![service(name.into(), &format!("n{host}"), &[(BLUE, &[])])])),
+                _ => zone.set_view(&Arc::default()),
+            }
+            if is_sent {
+                copy.apply(zone.changes_since(&sent));
+                sent = zone.clone();
+                for name in ["n0", "n1", "n2", "tasks.n3", "box", "web", "tasks.web"] {
+                    assert_eq!(addresses(&copy, BLUE, name), addresses(&zone, BLUE, name));
+                }
+                assert_eq!(copy.remote_endpoints(), zone.remote_endpoints());
+                assert_eq!(copy.addresses(), zone.addresses());
+            }
+        }
     }
-    assert!(!unique.has_shared_names(vni(BLUE)));
-
-    for alias in ["cache", "idle", "db.1"] {
-        let mut zone = unique.clone();
-        put(
-            &mut zone,
-            &with_alias(alias, claim(BLUE, "new", "10.1.0.9")),
-        );
-        assert!(zone.has_shared_names(vni(BLUE)), "{alias}");
-    }
-    let mut zone = Zone::default();
-    let twins = [1, 2].map(|number| service(number, "db", &[(BLUE, &[])]));
-    zone.set_view(&view(twins.into()));
-    assert!(zone.has_shared_names(vni(BLUE)));
 }
 
 #[test]

@@ -104,14 +104,6 @@ impl Engine {
         Ok(if_found(self.get(&path).await)?.map(replies::network))
     }
 
-    /// The advertised addresses of the nodes that share the names of a network by Docker's gossip. Empty unless this node does.
-    ///
-    /// A verbose inspection would list the names themselves, but can panic in Docker 28.5 (`getLBIndex`).
-    pub async fn peers(&self, network: &str) -> Result<BTreeSet<IpAddr>, EngineError> {
-        let path = format!("/networks/{}", escaped(network));
-        self.get(&path).await.map(replies::peers)
-    }
-
     /// Creates a network. One that stands for a network of the cluster gets its addresses from the same driver.
     pub async fn create_network(&self, wanted: &EngineNetwork) -> Result<(), EngineError> {
         let of_cluster = wanted.network.iter();

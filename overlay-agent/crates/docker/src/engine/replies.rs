@@ -454,16 +454,6 @@ fn mesh_port(port: &Port) -> Option<PortSpec> {
 }
 
 objects! {
-    NetworkPeers { peers: Vec<NetworkPeer> }
-    NetworkPeer { "IP" => address: String }
-}
-
-pub(super) fn peers(found: NetworkPeers) -> BTreeSet<IpAddr> {
-    let peers = found.peers.into_iter();
-    peers.filter_map(|peer| peer.address.parse().ok()).collect()
-}
-
-objects! {
     TaskReply {
         "ID" => id: String,
         "ServiceID" => service: String,

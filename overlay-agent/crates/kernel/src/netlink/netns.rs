@@ -178,12 +178,14 @@ impl Namespace {
     /// The cookie by which eBPF programs at sockets know the namespace; since Linux 5.14. Unique until the machine
     /// restarts.
     pub fn cookie(&self) -> Result<u64, Error> {
-        let read = || -> Result<u64, Failure> {
-            let socket = UnixDatagram::unbound()?;
-            Ok(getsockopt(&socket, NetnsCookie)?)
-        };
+        let read = || -> Result<u64, Failure> { Ok(Self::cookie_of(&UnixDatagram::unbound()?)?) };
         self.run(read)?
             .map_err(|failure| failure.during("read the cookie of", self.name.clone()))
+    }
+
+    /// The cookie of the namespace in which a socket was made.
+    pub fn cookie_of(socket: &impl AsFd) -> nix::Result<u64> {
+        getsockopt(socket, NetnsCookie)
     }
 
     /// Runs `task` in the namespace, on its own thread, so that the caller never leaves its namespace. Sockets and

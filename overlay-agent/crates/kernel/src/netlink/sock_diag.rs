@@ -108,16 +108,6 @@ impl SocketDiagnosis {
         Ok(found.is_some_and(|it| STATES.bits().wrapping_shr(it.state.into()) & 1 != 0))
     }
 
-    /// Whether a socket that is bound to exactly this address takes new clients. Unlike a list, this visits no other sockets.
-    pub fn has_server(&mut self, transport: Transport, address: SocketAddr) -> Result<bool, Error> {
-        let client = SocketAddr::new(address.ip(), 0);
-        let found = match transport {
-            Transport::Tcp => self.find(transport, address, client)?,
-            Transport::Udp => self.find(transport, client, address)?,
-        };
-        Ok(found.is_some_and(|it| conversation(transport, &it.socket_id).local == address))
-    }
-
     /// Whether the kernel can close sockets, tested with one that does not exist.
     pub fn can_end(&mut self) -> Result<bool, Error> {
         match self.list(Transport::Tcp, SocketId::new_v4()) {
@@ -292,28 +282,6 @@ mod tests {
         free.set_nonblocking(true).unwrap();
         let error = free.recv(&mut [0]).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::WouldBlock);
-    }
-
-    #[test]
-    #[ignore = "needs root"]
-    fn a_server_is_found_by_its_protocol_and_exact_address() {
-        let namespace = up();
-        let [tcp, udp, any] = [1, 2, 3].map(|port| SocketAddr::from(([127, 0, 0, 11], port)));
-        let bind = || {
-            (
-                TcpListener::bind(tcp).unwrap(),
-                UdpSocket::bind(udp).unwrap(),
-                UdpSocket::bind(("0.0.0.0", any.port())).unwrap(),
-            )
-        };
-        let _sockets = namespace.run(bind).unwrap();
-        let mut diagnosis = SocketDiagnosis::open_in(&namespace).unwrap();
-
-        let mut found =
-            |transport| [tcp, udp, any].map(|it| diagnosis.has_server(transport, it).unwrap());
-
-        assert_eq!(found(Transport::Tcp), [true, false, false]);
-        assert_eq!(found(Transport::Udp), [false, true, false]);
     }
 
     #[test]

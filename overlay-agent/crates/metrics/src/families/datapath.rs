@@ -76,6 +76,22 @@ pub(super) fn families(stats: &Stats) -> Vec<Family> {
     families
 }
 
+pub(super) fn dns_server(status: &NamesStatus) -> [Family; 2] {
+    let has_problem = status.servers.iter().any(|it| it.problem.is_some());
+    [
+        Family::single(
+            "overlay_dns_up",
+            "1 unless the DNS server cannot start, or cannot listen on one of its addresses",
+            !has_problem,
+        ),
+        Family::single(
+            "overlay_dns_restarts_total",
+            "DNS servers that were replaced because they had ended or hung",
+            status.restarts,
+        ),
+    ]
+}
+
 fn dns(counts: &DnsCounts) -> [Family; 4] {
     let outcomes = [
         ("answered", counts.answered),

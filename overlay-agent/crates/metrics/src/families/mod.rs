@@ -44,6 +44,7 @@ fn families(snapshot: &Snapshot) -> Vec<Family> {
         families.extend(limits::families(&plane.limits));
         families.extend(gossip::ports(&plane.stats.control));
     }
+    families.extend(status.names.iter().flat_map(datapath::dns_server));
     if let Some(cluster) = &status.cluster {
         families.extend(cluster::families(cluster));
         families.extend(gossip::members(&cluster.gossip));

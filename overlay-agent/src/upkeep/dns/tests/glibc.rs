@@ -3,19 +3,20 @@
 
 use std::{
     fs, io,
-    net::{SocketAddr, TcpStream, UdpSocket},
+    net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
     path::Path,
     sync::Arc,
     time::Duration,
 };
 
 use overlay_dns::{
-    Counters, DnsClient, DnsClients, Endpoint, EngineSockets, ListenerErrors, NetworkFacts, Origin,
-    ResolvConf, Responder, Servers, Source, Zone, serve,
+    Counters, DnsClient, DnsClients, Endpoint, EngineSockets, Listening, NetworkFacts, Origin,
+    ResolvConf, Responder, Servers, Source, Zone,
 };
 use overlay_kernel::netlink::{Namespace, Socket};
 use overlay_model::{NamespaceId, OverlayAddress};
 use tokio::{net::TcpSocket, process::Command, runtime, sync::watch, task::JoinSet, time::timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::{ip, vni};
 
@@ -102,17 +103,15 @@ async fn ask() {
         2,
         counters,
     );
-    let (listeners, mut open) = watch::channel(ListenerErrors::new());
-    let mut tasks = JoinSet::new();
-    tasks.spawn(serve(
-        Arc::new(responder),
-        vec![ip("169.254.53.53")],
-        53,
-        listeners,
-        Arc::new(overlay_dns::bind),
-    ));
-    let opened = open.wait_for(|listeners| listeners.values().any(Option::is_none));
-    timeout(TIMEOUT, opened).await.unwrap().unwrap();
+    let address = "169.254.53.53:53";
+    let sockets = (UdpSocket::bind(address), TcpListener::bind(address));
+    let listening = Listening::new((sockets.0.unwrap(), sockets.1.unwrap()), None).unwrap();
+    let (responder, mut tasks) = (Arc::new(responder), JoinSet::new());
+    tasks.spawn(async move {
+        listening
+            .answer(&responder, &CancellationToken::new())
+            .await
+    });
 
     let directory = tempfile::tempdir().unwrap();
     let plain = "nameserver 192.0.2.53\n";

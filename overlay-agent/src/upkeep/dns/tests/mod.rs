@@ -3,7 +3,7 @@ mod glibc;
 use std::net::IpAddr;
 
 use overlay_dns::{DnsClient, Zone};
-use overlay_model::{Claim, NamespaceId, NodeId, TaskState, TransitPools};
+use overlay_model::{Claim, NamespaceId, NodeId, TaskState};
 
 use super::*;
 use crate::{shared::Directory, testing};
@@ -16,12 +16,8 @@ fn vni(number: u32) -> Vni {
     Vni::try_from(number).unwrap()
 }
 
-fn pools() -> TransitPools {
-    TransitPools {
-        ipv4: Some("100.127.0.0/16".parse().unwrap()),
-        ipv6: Some("fd6f:7665:726c::/64".parse().unwrap()),
-        ..TransitPools::default()
-    }
+fn pools() -> [ipnet::IpNet; 2] {
+    ["100.127.0.0/16", "fd6f:7665:726c::/64"].map(|pool| pool.parse().unwrap())
 }
 
 /// The endpoint `c<number>` in a network, at a transit position, in the namespace of another one.
@@ -44,7 +40,7 @@ fn a_client_is_on_all_networks_of_its_namespace_in_the_order_in_which_it_joined_
     cut_off.conflict = Some("lost".to_owned());
     directory.insert(cut_off);
 
-    let behind = |text: &str| clients::behind(&directory, &Zone::default(), pools(), ip(text));
+    let behind = |text: &str| clients::behind(&directory, &Zone::default(), &pools(), ip(text));
 
     let namespace = |inode| NamespaceId {
         inode,
@@ -77,7 +73,7 @@ fn a_detached_endpoint_asks_no_more() {
     directory.remove(&id);
 
     assert_eq!(
-        clients::behind(&directory, &Zone::default(), pools(), ip("100.127.0.1")),
+        clients::behind(&directory, &Zone::default(), &pools(), ip("100.127.0.1")),
         None
     );
 }
@@ -106,11 +102,11 @@ fn what_is_claimed_has_names_until_it_is_withdrawn() {
 
     names.claim(&claim);
     names.claims(&[(place, Some((NodeId::from_random(2), claim.clone())))]);
-    assert_eq!(names.state().addresses, 2);
+    assert_eq!(names.zone().addresses(), 2);
 
     names.withdraw(claim.vni, claim.address);
     names.claims(&[(place, None)]);
-    assert_eq!(names.state().addresses, 0);
+    assert_eq!(names.zone().addresses(), 0);
 }
 
 #[test]
@@ -121,4 +117,35 @@ fn internal_networks_of_a_configuration_file_are_internal_for_names_too() {
     let facts = networks(&desired);
 
     assert!(facts[&testing::blue()].is_internal);
+}
+
+#[test]
+fn inherited_names_last_until_their_node_has_answered_or_failed() {
+    let names = Names::default();
+    let places = ["10.1.0.2", "10.1.1.2", "10.1.1.3"].map(|address| OverlayAddress {
+        vni: vni(4096),
+        address: ip(address),
+    });
+    let remote = || Vec::from_iter(names.zone().remote_endpoints().iter().map(|it| it.0));
+    let endpoint = Endpoint::new("box", "ab", &[]);
+    names.inherit(places.map(|place| (place, endpoint.clone())).into());
+
+    names.forget_inherited(&[(vni(4096), "10.1.1.0/24".parse().unwrap())].into());
+    assert_eq!(remote().len(), 2);
+    assert!(!remote().contains(&places[0]));
+
+    let claim = Claim {
+        origin: overlay_model::policy::Origin::Plain,
+        vni: vni(4096),
+        address: places[1].address,
+        name: "box".to_owned(),
+        endpoint: "ab".to_owned(),
+        mac: None,
+        aliases: Vec::new(),
+        task: None,
+        index: 1,
+    };
+    names.claims(&[(places[1], Some((NodeId::from_random(2), claim)))]);
+    names.forget_inherited(&[].into());
+    assert_eq!(remote(), [places[1]]);
 }

@@ -111,7 +111,7 @@ fn level(name: &str) -> Option<&'static str> {
 }
 
 /// Has a further process of this program write to the same log.
-pub(super) fn share_with(command: &mut Command) {
+pub(crate) fn share_with(command: &mut Command) {
     if let Some((filter, format)) = SETTINGS.get()
         && let Some(format) = format.to_possible_value()
     {
