@@ -34,7 +34,7 @@ async fn stats(agent: Arc<Agent>, _: GetStats) -> Result<Stats, ApiError> {
 }
 
 async fn traffic(agent: Arc<Agent>, _: GetTraffic) -> Result<Traffic, ApiError> {
-    status::traffic::traffic(&agent).await
+    status::traffic::traffic(&agent, status::traffic::Extent::Everything).await
 }
 
 async fn diagnose(agent: Arc<Agent>, call: Diagnose) -> Result<Vec<Check>, ApiError> {

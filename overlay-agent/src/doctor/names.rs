@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     fs, io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    net::{IpAddr, SocketAddr, UdpSocket},
     path::Path,
     time::{Duration, Instant},
 };
@@ -13,7 +13,7 @@ use overlay_dns::{NetnsFile, ResolvConf, is_dns_name};
 use overlay_model::count;
 
 use super::{fail, ok, some_of, warn};
-use crate::{problems::RETRYING, shared::Shared, upkeep::dns};
+use crate::{host_network::routes::everywhere, problems::RETRYING, shared::Shared, upkeep::dns};
 
 /// Timeout for all resolvers together.
 const TIMEOUT: Duration = Duration::from_millis(800);
@@ -251,11 +251,7 @@ fn probe(servers: &[SocketAddr]) -> Vec<(SocketAddr, Outcome)> {
 }
 
 fn send_query(server: SocketAddr) -> io::Result<UdpSocket> {
-    let local: SocketAddr = match server {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let socket = UdpSocket::bind(local)?;
+    let socket = UdpSocket::bind((everywhere(server.ip()).addr(), 0))?;
     socket.connect(server)?;
     socket.send(&QUERY)?;
     Ok(socket)
@@ -288,7 +284,7 @@ mod tests {
 
     #[test]
     fn each_resolver_fault_is_detected() {
-        let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let bind = || UdpSocket::bind("127.0.0.1:0").unwrap();
         let (silent, gone) = (bind(), bind().local_addr().unwrap());
         let kinds: [(u8, u8, Outcome); 3] = [
             (0, 0, Outcome::Answered),

@@ -26,11 +26,6 @@ pub(super) const NAME: &str = "ovdns";
 /// The other end, in the namespace.
 const INSIDE: &str = "eth0";
 
-#[derive(Clone, Debug)]
-pub(super) struct DnsPair {
-    namespace: Arc<Namespace>,
-}
-
 /// Creates the namespace with the DNS addresses assigned, so that the server can bind to them immediately.
 pub(crate) fn create_namespace() -> Result<Namespace, Error> {
     let namespace = Namespace::create()?;
@@ -48,48 +43,42 @@ pub(crate) fn create_namespace() -> Result<Namespace, Error> {
     Ok(namespace)
 }
 
-impl DnsPair {
-    pub(super) fn new(namespace: Arc<Namespace>) -> Self {
-        Self { namespace }
-    }
-
-    /// Creates or repairs the pair. Returns the index of its host end and whether anything changed. `mtu` applies to
-    /// the route to containers.
-    pub(super) fn ensure(
-        &self,
-        socket: &mut Socket,
-        run_dir: &Path,
-        mtu: u32,
-    ) -> Result<(u32, bool), GatewayError> {
-        let mut was_changed = false;
-        let present = find_own(socket, NAME, run_dir)?;
-        let inside = Socket::open_in(&self.namespace)?.find_link(INSIDE)?;
-        let link = match present {
-            Some(link) if inside.is_some_and(|it| it.peer_ifindex == Some(link.ifindex)) => link,
-            present => {
-                // Left by a previous agent, whose namespace is about to be destroyed.
-                if let Some(link) = present {
-                    delete(socket, link.ifindex)?;
-                }
-                was_changed = true;
-                socket.create_veth(&VethPair {
-                    name: NAME,
-                    mac: Some(mac::DNS),
-                    peer_name: INSIDE,
-                    peer_mac: Some(mac::NEAR),
-                    peer_namespace: &self.namespace,
-                    mtu: MTU,
-                })?
+/// Creates or repairs the pair. Returns the index of its host end and whether anything changed. `mtu` applies to
+/// the route to containers.
+pub(super) fn ensure(
+    namespace: &Arc<Namespace>,
+    socket: &mut Socket,
+    run_dir: &Path,
+    mtu: u32,
+) -> Result<(u32, bool), GatewayError> {
+    let mut was_changed = false;
+    let present = find_own(socket, NAME, run_dir)?;
+    let inside = Socket::open_in(namespace)?.find_link(INSIDE)?;
+    let link = match present {
+        Some(link) if inside.is_some_and(|it| it.peer_ifindex == Some(link.ifindex)) => link,
+        present => {
+            // Left by a previous agent, whose namespace is about to be destroyed.
+            if let Some(link) = present {
+                delete(socket, link.ifindex)?;
             }
-        };
-        let alias = alias(run_dir);
-        if link.alias.as_ref() != Some(&alias) {
-            socket.set_alias(link.ifindex, &alias)?;
+            was_changed = true;
+            socket.create_veth(&VethPair {
+                name: NAME,
+                mac: Some(mac::DNS),
+                peer_name: INSIDE,
+                peer_mac: Some(mac::NEAR),
+                peer_namespace: namespace,
+                mtu: MTU,
+            })?
         }
-        was_changed |= configure_end(socket, &link, false)?;
-        was_changed |= self.namespace.run(|| configure_inside(mtu))??;
-        Ok((link.ifindex, was_changed))
+    };
+    let alias = alias(run_dir);
+    if link.alias.as_ref() != Some(&alias) {
+        socket.set_alias(link.ifindex, &alias)?;
     }
+    was_changed |= configure_end(socket, &link, false)?;
+    was_changed |= namespace.run(|| configure_inside(mtu))??;
+    Ok((link.ifindex, was_changed))
 }
 
 /// Runs in the namespace.

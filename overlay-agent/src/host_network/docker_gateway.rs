@@ -1,7 +1,7 @@
 //! `docker_gwbridge`, on which Docker gives an interface to every container whose networks have no gateway.
 
 use ipnet::IpNet;
-use overlay_kernel::netlink::{Error, Link, Namespace, Socket};
+use overlay_kernel::netlink::{Error, Link, Namespace, Socket, if_found};
 use overlay_model::{Attachment, BridgePort, is_link_local};
 
 use super::{
@@ -30,11 +30,8 @@ pub(crate) fn port(host: &mut Socket, ifindex: u32) -> Result<Option<Link>, Erro
     let Some(bridge) = host.find_link(NAME)? else {
         return Ok(None);
     };
-    match host.link_by_index(ifindex) {
-        Ok(link) => Ok(Some(link).filter(|link| link.master == Some(bridge.ifindex))),
-        Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error),
-    }
+    let link = if_found(host.link_by_index(ifindex))?;
+    Ok(link.filter(|link| link.master == Some(bridge.ifindex)))
 }
 
 /// The interface that a container has on the bridge.

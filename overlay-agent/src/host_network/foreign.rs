@@ -7,7 +7,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_kernel::netlink::{Error, Link, Namespace, Route, Socket};
+use overlay_kernel::netlink::{Error, Link, Namespace, Route, Socket, if_found};
 use overlay_model::{
     Attachment,
     policy::{Interface, RuleState},
@@ -56,9 +56,9 @@ impl OtherNetworks {
 }
 
 fn ingress_beside(namespace: &Path, host: &mut Socket) -> Result<Option<IpNet>, Error> {
-    let sandbox = match Namespace::open(namespace.with_file_name(INGRESS_SANDBOX)) {
-        Err(error) if error.is_not_found() => return Ok(None),
-        sandbox => sandbox?,
+    let Some(sandbox) = if_found(Namespace::open(namespace.with_file_name(INGRESS_SANDBOX)))?
+    else {
+        return Ok(None);
     };
     let mut inside = Socket::open_in(&sandbox)?;
     for link in links(&mut inside, &[])? {
@@ -81,11 +81,9 @@ fn host_end(host: &mut Socket, link: &Link) -> Result<Option<u32>, Error> {
     let Some(ifindex) = link.peer_ifindex else {
         return Ok(None);
     };
-    match host.link_by_index(ifindex) {
-        Ok(end) => Ok((end.peer_ifindex == Some(link.ifindex)).then_some(ifindex)),
-        Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error),
-    }
+    let end = if_found(host.link_by_index(ifindex))?;
+    let is_peer = end.is_some_and(|end| end.peer_ifindex == Some(link.ifindex));
+    Ok(is_peer.then_some(ifindex))
 }
 
 /// Without the endpoints, and without the port of Docker's gateway to which the policy of one extends.

@@ -4,22 +4,21 @@
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
-use ipnet::IpNet;
 pub(crate) use overlay_datapath::control::planner::front;
 use overlay_datapath::{
     bpf::gateway_address,
     control::{Action, DriftKind, Gateway, OperationError, OperationErrorKind, Repair},
 };
 use overlay_kernel::netlink::{
-    Error, Link, LinkFlags, Namespace, Socket, VethPair, ruleset_generation,
+    Error, Link, LinkFlags, Namespace, Socket, VethPair, if_found, ruleset_generation,
 };
 use overlay_model::{Forwarded, TransitPools, chain};
 
 use super::{
     dns,
-    dns::DnsPair,
     firewall::Firewall,
     forwarding::{self, Forwarding},
     hops::{ensure_pool, prefer_main_table, remove_other_pools, remove_policy_rules},
@@ -61,15 +60,8 @@ pub(crate) enum GatewayError {
         "interface {name} already exists and was not created by this agent; rename or delete it"
     )]
     Foreign { name: &'static str },
-    #[error(
-        "transit pool {pool} overlaps the host's route to {route} ({device}); choose another pool in \
-         outside.transit_pools"
-    )]
-    Overlap {
-        pool: IpNet,
-        route: IpNet,
-        device: String,
-    },
+    #[error(transparent)]
+    Overlap(#[from] Overlap),
     #[error("could not install the nftables rules for outside access")]
     Rules {
         #[from]
@@ -100,8 +92,8 @@ pub(super) struct GatewayPair {
     pub(super) pools: Option<Pools>,
     /// Whether stale routes to previous pools have been removed.
     pub(super) is_clean: bool,
-    /// The pair that leads to the DNS server's namespace, if it has one.
-    pub(super) dns: Option<DnsPair>,
+    /// The DNS server's namespace, if it has one. A pair leads there.
+    pub(super) dns: Option<Arc<Namespace>>,
     /// The last logged error from setting up that pair.
     pub(super) dns_error: Option<String>,
     /// Run directory of the agent that owns it.
@@ -232,7 +224,7 @@ impl GatewayPair {
         mtu: u32,
         repairs: &mut Vec<Repair>,
     ) -> Option<u32> {
-        match self.dns.as_ref()?.ensure(socket, &self.run_dir, mtu) {
+        match dns::ensure(self.dns.as_ref()?, socket, &self.run_dir, mtu) {
             Ok((ifindex, was_changed)) => {
                 repairs.extend(was_changed.then(|| Repair {
                     kind: DriftKind::Gateway,
@@ -445,23 +437,5 @@ pub(super) fn ensure_address(
 }
 
 pub(super) fn delete(socket: &mut Socket, ifindex: u32) -> Result<(), Error> {
-    match socket.delete_link(ifindex) {
-        Err(error) if error.is_not_found() => Ok(()),
-        result => result,
-    }
-}
-
-impl From<Overlap> for GatewayError {
-    fn from(overlap: Overlap) -> Self {
-        let Overlap {
-            pool,
-            route,
-            device,
-        } = overlap;
-        Self::Overlap {
-            pool,
-            route,
-            device,
-        }
-    }
+    if_found(socket.delete_link(ifindex)).map(drop)
 }

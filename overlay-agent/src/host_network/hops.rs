@@ -4,12 +4,13 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
-use overlay_kernel::netlink::{Error, Resolved, Route, Socket};
+use overlay_kernel::netlink::{Error, Resolved, Route, Socket, if_found};
 use overlay_model::{TransitPools, transit_address};
 
 use super::{
     gateway::{DNS_V4, DNS_V6, MTU, front, host_address},
     pools,
+    routes::anywhere,
     sysctl::has_ipv6,
 };
 
@@ -19,10 +20,6 @@ const NEXT_HOP_V6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0x54);
 
 /// Smallest MTU that IPv6 allows (RFC 8200, 5).
 const MIN_IPV6_MTU: u32 = 1280;
-
-/// Documentation addresses (RFC 5737, RFC 3849), used to look up the default route.
-const ANYWHERE_V4: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
-const ANYWHERE_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1);
 
 /// Priority of the policy routing rule for a pool, before those of VPNs.
 const RULE_PRIORITY: u32 = 53;
@@ -141,9 +138,8 @@ fn has_route(
     (first, length): (IpAddr, u8),
     hop: NextHop,
 ) -> bool {
-    let probe = match (length, first) {
-        (0, IpAddr::V4(_)) => ANYWHERE_V4.into(),
-        (0, IpAddr::V6(_)) => ANYWHERE_V6.into(),
+    let probe = match length {
+        0 => anywhere(first.is_ipv4()),
         _ => IpNet::new(first, length)
             .ok()
             .and_then(|pool| transit_address(pool, 1))
@@ -180,10 +176,7 @@ pub(super) fn remove_other_pools(
         .filter(|it| it.prefix_length == 32 && it.destination != front(pools, true))
         .map(|it| Route::on_link(it.destination, 32, ifindex));
     for route in to_pools.chain(to_fronts) {
-        match socket.delete_route(&route) {
-            Err(error) if !error.is_not_found() => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
+        if_found(socket.delete_route(&route))?;
     }
     if others.is_empty() {
         return Ok(());

@@ -10,7 +10,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_kernel::netlink::{Error, Namespace, Route, Socket};
+use overlay_kernel::netlink::{Error, Namespace, Route, Socket, if_found};
 use overlay_model::subnet::overlap;
 
 use super::{foreign, pair::ignore_existing, routes};
@@ -42,10 +42,7 @@ pub(crate) fn confine(
         socket.delete_udp_port_rules(own, TABLE)?;
     }
     socket.add_unbound_udp_rules(udp_ports, TABLE, PRIORITY)?;
-    match socket.delete_subnet_route(&route) {
-        Err(error) if !error.is_not_found() => Err(error),
-        Ok(()) | Err(_) => Ok(()),
-    }
+    if_found(socket.delete_subnet_route(&route)).map(drop)
 }
 
 /// The index and the address of the interface, if it is up.

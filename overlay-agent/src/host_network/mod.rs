@@ -66,7 +66,7 @@ use overlay_datapath::{
         planner::probes::ProbeEndpoint,
     },
 };
-use overlay_kernel::netlink::{self, Interface, Link, Namespace, Socket};
+use overlay_kernel::netlink::{self, Interface, Link, Namespace, Socket, if_found};
 use overlay_model::{
     Attachment, Forwarded, Interfaces, MacAddress, PortKey, Protocol, TransitPools,
 };
@@ -207,7 +207,7 @@ impl KernelHostNetwork {
 
     /// Connects the gateway to the DNS server's namespace.
     pub(crate) fn use_dns_namespace(&mut self, namespace: Arc<netlink::Namespace>) {
-        self.gateway.dns = Some(dns::DnsPair::new(namespace));
+        self.gateway.dns = Some(namespace);
     }
 
     /// Creates or repairs the pairs to the namespace of the probes. `this` is the node's underlay address.
@@ -305,11 +305,9 @@ impl KernelHostNetwork {
 
     /// The host end with this index, if there is one.
     pub(crate) fn host_end(&mut self, ifindex: u32) -> Result<Option<Interface>, OperationError> {
-        match self.socket.link_by_index(ifindex) {
-            Ok(link) => Ok(Some(link).filter(is_host_end).map(Interface::from)),
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(failed("find", &format!("interface {ifindex}"), error)),
-        }
+        let link = if_found(self.socket.link_by_index(ifindex))
+            .map_err(|error| failed("find", &format!("interface {ifindex}"), error))?;
+        Ok(link.filter(is_host_end).map(Interface::from))
     }
 
     /// Every interface with the name of a host end. [`Self::host_end`] also checks the kind of one.

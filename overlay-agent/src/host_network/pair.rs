@@ -10,7 +10,7 @@ use overlay_datapath::GATEWAY_MAC;
 use overlay_kernel::netlink::{Error, Link, Namespace, Route, Socket, VethPair};
 use overlay_model::{MacAddress, NamespaceId, chain, is_link_local};
 
-use super::{headroom, routes, sysctl::set_ipv6};
+use super::{gateway::delete, headroom, routes, sysctl::set_ipv6};
 
 /// Timeout for a new IPv6 address. The kernel sets it up in the background, which takes about a millisecond, and
 /// longer during other changes of the network.
@@ -171,13 +171,9 @@ pub(super) fn configure_moved(
 
 /// Deletes the pair by its host end, unless another device has its index by now.
 pub(super) fn remove(socket: &mut Socket, name: &str, ifindex: u32) -> Result<(), Error> {
-    let link = match socket.find_link(name)? {
-        Some(link) if link.ifindex == ifindex => link,
-        Some(_) | None => return Ok(()),
-    };
-    match socket.delete_link(link.ifindex) {
-        Err(error) if error.is_not_found() => Ok(()),
-        result => result,
+    match socket.find_link(name)? {
+        Some(link) if link.ifindex == ifindex => delete(socket, ifindex),
+        Some(_) | None => Ok(()),
     }
 }
 

@@ -32,7 +32,11 @@ pub(crate) struct PoolUsers {
 }
 
 /// A pool and a host route that conflicts with it.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error(
+    "transit pool {pool} overlaps the host's route to {route} ({device}); choose another pool in \
+     outside.transit_pools"
+)]
 pub(crate) struct Overlap {
     pub(crate) pool: IpNet,
     pub(crate) route: IpNet,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use overlay_kernel::netlink::{Error, Namespace, Resolved, Route, Socket};
+use overlay_kernel::netlink::{Error, Namespace, Resolved, Route, Socket, if_found};
 use overlay_model::Attachment;
 
 use super::{DNS_ADDRESSES, InterfaceConfig, pair::ignore_existing};
@@ -80,10 +80,7 @@ pub(crate) fn bar_subnets(endpoint: &Attachment, subnets: &[IpNet]) -> Result<()
 pub(crate) fn unbar_subnets(endpoint: &Attachment, subnets: &[IpNet]) -> Result<(), Error> {
     let mut socket = Socket::open_in(&Namespace::open(&endpoint.netns)?)?;
     for subnet in barred(endpoint, subnets) {
-        match socket.delete_unreachable_route(subnet) {
-            Err(error) if !error.is_not_found() => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
+        if_found(socket.delete_unreachable_route(subnet))?;
     }
     Ok(())
 }
@@ -291,13 +288,20 @@ pub(super) fn add_route(socket: &mut Socket, route: &Route) -> Result<(), Error>
     ignore_existing(socket.add_route(route))
 }
 
+/// A documentation address (RFC 5737, RFC 3849) that represents any destination on the internet.
+pub(crate) fn anywhere(is_v4: bool) -> IpAddr {
+    if is_v4 {
+        Ipv4Addr::new(203, 0, 113, 1).into()
+    } else {
+        Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1).into()
+    }
+}
+
 /// An address that the route would match.
 fn probe(destination: IpNet) -> IpAddr {
-    match (destination.prefix_len(), destination) {
-        // Documentation addresses (RFC 5737, RFC 3849).
-        (0, IpNet::V4(_)) => Ipv4Addr::new(203, 0, 113, 1).into(),
-        (0, IpNet::V6(_)) => Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1).into(),
-        (_, net) => net.addr(),
+    match destination.prefix_len() {
+        0 => anywhere(destination.addr().is_ipv4()),
+        _ => destination.addr(),
     }
 }
 

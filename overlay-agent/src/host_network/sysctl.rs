@@ -6,7 +6,7 @@ use nix::{
     mount::{MsFlags, mount},
     sys::statvfs::{FsFlags, Statvfs, statvfs},
 };
-use overlay_kernel::netlink::Error;
+use overlay_kernel::netlink::{Error, if_found};
 use overlay_model::chain;
 
 use super::{is_our_name, procfs};
@@ -35,10 +35,7 @@ pub(crate) fn make_writable() {
 
 /// Writes a sysctl in the calling thread's namespace. Does nothing on a kernel without IPv6.
 pub(super) fn set_ipv6(interface: &str, key: &str, value: &str) -> Result<(), Error> {
-    match write(&Path::new(IPV6).join(interface).join(key), value) {
-        Err(error) if error.is_not_found() => Ok(()),
-        written => written,
-    }
+    if_found(write(&Path::new(IPV6).join(interface).join(key), value)).map(drop)
 }
 
 fn directory(is_v4: bool) -> &'static Path {
@@ -56,13 +53,8 @@ pub(super) fn change(is_v4: bool, interface: &str, key: &str, value: i32) -> Res
     if get(is_v4, interface, key).is_none_or(|present| present == value) {
         return Ok(false);
     }
-    match write(
-        &directory(is_v4).join(interface).join(key),
-        &value.to_string(),
-    ) {
-        Err(error) if error.is_not_found() => Ok(false),
-        written => written.map(|()| true),
-    }
+    let path = directory(is_v4).join(interface).join(key);
+    Ok(if_found(write(&path, &value.to_string()))?.is_some())
 }
 
 /// The interfaces that are not ours.

@@ -1,7 +1,9 @@
 //! Traffic control, over netlink.
 
-use overlay_datapath::control::{self, Filter, OperationError, OperationErrorKind, TrafficControl};
-use overlay_kernel::netlink::{BpfFilter, Direction, Error, Socket};
+use overlay_datapath::control::{self, Filter, OperationError, TrafficControl};
+use overlay_kernel::netlink::{BpfFilter, Direction, Socket};
+
+use super::failed;
 
 /// `ETH_P_ALL`: our filters see every packet.
 const ALL_PROTOCOLS: u16 = 3;
@@ -38,7 +40,7 @@ impl TrafficControl for KernelTraffic {
         let filters = self
             .socket
             .bpf_filters(ifindex, netlink_direction(direction))
-            .map_err(|error| failed("list", filters_of(ifindex), error))?;
+            .map_err(|error| failed("list", &filters_of(ifindex), error))?;
         let filter = |filter: BpfFilter| Filter {
             ifindex,
             direction,
@@ -62,7 +64,7 @@ impl TrafficControl for KernelTraffic {
         };
         match self.socket.delete_bpf_filter(&wanted) {
             Err(error) if !error.is_not_found() => {
-                Err(failed("delete", filters_of(filter.ifindex), error))
+                Err(failed("delete", &filters_of(filter.ifindex), error))
             }
             Ok(()) | Err(_) => Ok(()),
         }
@@ -72,7 +74,7 @@ impl TrafficControl for KernelTraffic {
         match self.socket.add_clsact(ifindex) {
             Ok(()) => Ok(true),
             Err(error) if error.is_exists() => Ok(false),
-            Err(error) => Err(failed("add", qdisc_of(ifindex), error)),
+            Err(error) => Err(failed("add", &qdisc_of(ifindex), error)),
         }
     }
 
@@ -81,13 +83,13 @@ impl TrafficControl for KernelTraffic {
             let filters = self
                 .socket
                 .bpf_filters(ifindex, direction)
-                .map_err(|error| failed("list", filters_of(ifindex), error))?;
+                .map_err(|error| failed("list", &filters_of(ifindex), error))?;
             if !filters.is_empty() {
                 return Ok(());
             }
         }
         match self.socket.delete_clsact(ifindex) {
-            Err(error) if !error.is_not_found() => Err(failed("remove", qdisc_of(ifindex), error)),
+            Err(error) if !error.is_not_found() => Err(failed("remove", &qdisc_of(ifindex), error)),
             Ok(()) | Err(_) => Ok(()),
         }
     }
@@ -106,13 +108,4 @@ fn filters_of(ifindex: u32) -> String {
 
 fn qdisc_of(ifindex: u32) -> String {
     format!("the clsact qdisc on interface {ifindex}")
-}
-
-fn failed(operation: &'static str, object: impl std::fmt::Display, error: Error) -> OperationError {
-    let kind = if error.is_not_found() {
-        OperationErrorKind::Gone
-    } else {
-        OperationErrorKind::Other
-    };
-    OperationError::new(operation, object, kind, error)
 }

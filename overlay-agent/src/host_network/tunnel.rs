@@ -10,6 +10,7 @@ use overlay_kernel::netlink::{Error, Link, Socket, VxlanDevice, VxlanSettings};
 use overlay_model::chain;
 
 use super::{
+    gateway::delete,
     ownership::{alias, other_owner},
     port_users::{PortHolder, holder},
     sysctl::{forward, set_ipv6},
@@ -39,16 +40,7 @@ pub(crate) enum TunnelError {
     )]
     PortInUse { port: u16, holder: PortHolder },
     #[error("could not set up vxlan device {NAME}")]
-    Netlink {
-        #[source]
-        source: Error,
-    },
-}
-
-impl From<Error> for TunnelError {
-    fn from(source: Error) -> Self {
-        Self::Netlink { source }
-    }
+    Netlink(#[from] Error),
 }
 
 /// The desired state of the device.
@@ -73,13 +65,13 @@ impl Tunnel {
         let (link, was_created) = match self.find(socket)? {
             Some(link) if link.vxlan == Some(wanted) => (link, false),
             Some(link) => {
-                delete(socket, &link)?;
+                delete(socket, link.ifindex)?;
                 (self.create(socket, wanted)?, true)
             }
             None => (self.create(socket, wanted)?, true),
         };
         let was_repaired = self.configure(socket, &link).inspect_err(|_| {
-            if was_created && let Err(leftover) = delete(socket, &link) {
+            if was_created && let Err(leftover) = delete(socket, link.ifindex) {
                 tracing::warn!(
                     error = chain(&leftover),
                     "could not remove partially created interface {NAME}"
@@ -100,7 +92,7 @@ impl Tunnel {
         let Some(link) = self.find(socket)? else {
             return Ok(false);
         };
-        delete(socket, &link)?;
+        delete(socket, link.ifindex)?;
         Ok(true)
     }
 
@@ -179,11 +171,4 @@ impl Tunnel {
 /// The user of the UDP port, other than our own device.
 pub(crate) fn holder_of(socket: &mut Socket, port: u16) -> Result<Option<PortHolder>, Error> {
     holder(socket, port, NAME)
-}
-
-fn delete(socket: &mut Socket, link: &Link) -> Result<(), Error> {
-    match socket.delete_link(link.ifindex) {
-        Err(error) if error.is_not_found() => Ok(()),
-        result => result,
-    }
 }

@@ -3,6 +3,7 @@
 use std::{
     array,
     collections::{BTreeMap, BTreeSet},
+    fmt::Display,
     net::IpAddr,
 };
 
@@ -13,7 +14,7 @@ use overlay_datapath::control::{
     OperationError, OperationErrorKind, Underlay, UnderlayDevice, planner,
 };
 use overlay_kernel::{
-    netlink::{self, Link, LinkFlags, Resolved, Socket},
+    netlink::{self, Link, LinkFlags, Resolved, Socket, if_found},
     xfrm::{self, HostPolicies, Treatment, XfrmSocket},
 };
 use overlay_model::{EncryptionMark, UnderlayRoute};
@@ -65,13 +66,12 @@ impl KernelUnderlay {
         let ifindex = resolved.ifindex;
         let (link, nics) = match devices.get(&ifindex) {
             Some(known) => known,
-            None => match self.socket.link_by_index(ifindex) {
-                Err(error) if error.is_not_found() => return Ok(None),
-                link => {
-                    let link = link?;
+            None => match if_found(self.socket.link_by_index(ifindex))? {
+                Some(link) => {
                     let nics = nics::below(&link.name);
                     devices.entry(ifindex).or_insert((link, nics))
                 }
+                None => return Ok(None),
             },
         };
         // The route may be gone by now; its removal triggers another refresh.
@@ -170,14 +170,8 @@ impl Underlay for KernelUnderlay {
     }
 
     fn client_devices(&mut self) -> Result<Vec<UnderlayDevice>, OperationError> {
-        let links = host_links(&mut self.socket).map_err(|error| {
-            OperationError::new(
-                "list",
-                "network interfaces",
-                OperationErrorKind::Other,
-                error,
-            )
-        })?;
+        let links = host_links(&mut self.socket)
+            .map_err(|error| failed("list", "network interfaces", error))?;
         let passing: BTreeSet<u32> = links
             .iter()
             .filter_map(|it| taken_over(it, &links))
@@ -198,10 +192,7 @@ impl Underlay for KernelUnderlay {
             let Some(found) = addresses.iter().find(|found| found.address == address) else {
                 return Ok(None);
             };
-            match self.socket.link_by_index(found.ifindex) {
-                Err(error) if error.is_not_found() => Ok(None),
-                link => link.map(Some),
-            }
+            if_found(self.socket.link_by_index(found.ifindex))
         };
         let link =
             find().map_err(|error| failed("find the interface with address", address, error))?;
@@ -290,12 +281,11 @@ fn is_ethernet(link: &Link) -> bool {
 }
 
 fn failed_to_list(error: netlink::Error) -> OperationError {
-    let object = "the host's addresses";
-    OperationError::new("list", object, OperationErrorKind::Other, error)
+    failed("list", "the host's addresses", error)
 }
 
-fn failed(operation: &'static str, address: IpAddr, error: netlink::Error) -> OperationError {
-    OperationError::new(operation, address, OperationErrorKind::Other, error)
+fn failed(operation: &'static str, object: impl Display, error: netlink::Error) -> OperationError {
+    OperationError::new(operation, object, OperationErrorKind::Other, error)
 }
 
 #[cfg(test)]

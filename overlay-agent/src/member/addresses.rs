@@ -16,7 +16,7 @@ use overlay_config::SwarmSettings;
 use overlay_kernel::netlink::{self, InterfaceAddress, Socket};
 use overlay_model::{SHORT_ID, is_link_local};
 
-use crate::host_network::TUNNEL_NAME;
+use crate::host_network::{TUNNEL_NAME, routes::everywhere};
 
 /// A port for looking up routes; nothing is sent.
 const DISCARD: u16 = 9;
@@ -324,11 +324,7 @@ fn usable(
 
 /// The source address that the host would use. Nothing is sent.
 fn source_address_to(remote: SocketAddr) -> Option<IpAddr> {
-    let any: IpAddr = if remote.is_ipv4() {
-        std::net::Ipv4Addr::UNSPECIFIED.into()
-    } else {
-        Ipv6Addr::UNSPECIFIED.into()
-    };
+    let any = everywhere(remote.ip()).addr();
     let socket = UdpSocket::bind((any, 0)).ok()?;
     socket.connect(remote).ok()?;
     let address = socket.local_addr().ok()?.ip();

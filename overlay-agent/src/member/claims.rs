@@ -13,9 +13,7 @@ use super::tasks::Tasks;
 
 /// The addresses of an endpoint; none if it is isolated.
 pub(super) fn claimed_places(endpoint: &Attachment) -> impl Iterator<Item = OverlayAddress> {
-    let vni = endpoint.vni;
-    let addresses = endpoint.addresses().filter(|_| endpoint.conflict.is_none());
-    addresses.map(move |address| OverlayAddress { vni, address })
+    endpoint.places().filter(|_| endpoint.conflict.is_none())
 }
 
 /// The claims of connected endpoints, by address. `before`: those that were announced already.

@@ -42,32 +42,23 @@ pub(crate) struct AttachPermit {
 }
 
 impl Handle {
-    pub(crate) fn new(swarm_events: mpsc::UnboundedSender<SwarmEvent>) -> Self {
+    /// `node` saves leases and services to disk. `encryption` decides whether endpoints may be attached to encrypted networks.
+    pub(super) fn new(
+        swarm_events: mpsc::UnboundedSender<SwarmEvent>,
+        node: Option<Node>,
+        encryption: Option<Encryption>,
+    ) -> Self {
         Self {
             swarm_events,
-            encryption: None,
-            node: None,
+            encryption,
+            node,
         }
-    }
-
-    /// Adds the node, which saves leases and services to disk.
-    pub(super) fn with_node(mut self, node: Node) -> Self {
-        self.node = Some(node);
-        self
     }
 
     /// Returns once the current leases and the permit's service are saved.
     pub(crate) async fn save_for(&self, permit: &AttachPermit) {
         if let Some(node) = &self.node {
             node.save_for_endpoint(permit.service).await;
-        }
-    }
-
-    /// Adds the task that decides whether endpoints may be attached to encrypted networks.
-    pub(super) fn with_encryption(self, encryption: Encryption) -> Self {
-        Self {
-            encryption: Some(encryption),
-            ..self
         }
     }
 

@@ -1,6 +1,6 @@
 //! Requests to the managers.
 
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use overlay_api::{ApiError, ErrorKind, refusals};
 use overlay_cluster::{
@@ -13,7 +13,7 @@ use overlay_model::{ClusterView, Lease, NetworkId, RequestId, Vni};
 use tokio::{sync::watch, time::sleep};
 
 use super::controller::Leases;
-use crate::clock::unix_time;
+use crate::{clock::unix_time, owner::addresses::LeaseRequest};
 
 /// Retries for an address that is leased to another node, which may be about to release it.
 const CONFLICT_RETRIES: u32 = 2;
@@ -92,16 +92,16 @@ impl ManagersClient {
 }
 
 impl Leases for ManagersClient {
-    async fn lease(&self, vni: Vni, is_ipv4: bool) -> Result<Lease, ApiError> {
+    async fn lease(&self, vni: Vni, request: LeaseRequest) -> Result<Lease, ApiError> {
         let network = self.id_of(vni)?;
-        let family = if is_ipv4 { Family::Ipv4 } else { Family::Ipv6 };
-        let families = BTreeSet::from([family]);
-        self.leased(ManagerRequest::LeaseBlocks { network, families })
-            .await
-    }
-
-    async fn lease_exact(&self, vni: Vni, address: IpAddr) -> Result<Lease, ApiError> {
-        let network = self.id_of(vni)?;
+        let address = match request {
+            LeaseRequest::Exact(address) => address,
+            LeaseRequest::Any { is_ipv4 } => {
+                let families = [if is_ipv4 { Family::Ipv4 } else { Family::Ipv6 }].into();
+                let request = ManagerRequest::LeaseBlocks { network, families };
+                return self.leased(request).await;
+            }
+        };
         // If its endpoint was just detached, the other node is about to release it.
         for _ in 0..CONFLICT_RETRIES {
             match self

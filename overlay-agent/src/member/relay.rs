@@ -2,16 +2,19 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
     sync::Arc,
 };
 
 use overlay_gossip::{Changes, ClaimError, ClaimRefused, GossipHandle, Update};
-use overlay_model::{Claim, NodeId, OverlayAddress, Vni, chain};
+use overlay_model::{NodeId, OverlayAddress, Vni, chain};
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, warn};
 
-use super::{SwarmEvent, controller::Announce, groups::Listeners};
+use super::{
+    SwarmEvent,
+    controller::{Announce, Announcement},
+    groups::Listeners,
+};
 use crate::{
     problems::{Kind, Problem, Problems},
     shared::{Names, TaskStates},
@@ -24,15 +27,6 @@ pub(super) struct Announcer {
     names: Arc<Names>,
     states: Arc<TaskStates>,
     subscribed: watch::Sender<BTreeSet<Vni>>,
-}
-
-#[derive(Debug)]
-pub(super) enum Announcement {
-    Subscribe(Vni),
-    Unsubscribe(Vni),
-    Claim(Claim),
-    Withdraw(Vni, IpAddr),
-    Watch(BTreeSet<NodeId>),
 }
 
 impl Announcer {
@@ -56,43 +50,30 @@ impl Announcer {
     pub(super) fn subscribed(&self) -> watch::Receiver<BTreeSet<Vni>> {
         self.subscribed.subscribe()
     }
-
-    fn send(&self, announcement: Announcement) {
-        if self.announcements.send(announcement).is_err() {
-            debug!("announcement dropped: the gossip relay has stopped");
-        }
-    }
 }
 
 impl Announce for Announcer {
-    fn subscribe(&self, vni: Vni) {
-        self.subscribed.send_modify(|subscribed| {
-            subscribed.insert(vni);
-        });
-        self.send(Announcement::Subscribe(vni));
-    }
-
-    fn unsubscribe(&self, vni: Vni) {
-        self.subscribed.send_modify(|subscribed| {
-            subscribed.remove(&vni);
-        });
-        self.send(Announcement::Unsubscribe(vni));
-    }
-
-    fn claim(&self, claim: Claim) {
-        self.names.claim(&claim);
-        self.states.claim(&claim);
-        self.send(Announcement::Claim(claim));
-    }
-
-    fn watch(&self, nodes: BTreeSet<NodeId>) {
-        self.send(Announcement::Watch(nodes));
-    }
-
-    fn withdraw(&self, vni: Vni, address: IpAddr) {
-        self.names.withdraw(vni, address);
-        self.states.withdraw(OverlayAddress { vni, address });
-        self.send(Announcement::Withdraw(vni, address));
+    fn send(&self, announcement: Announcement) {
+        match &announcement {
+            Announcement::Subscribe(vni) => self.subscribed.send_modify(|subscribed| {
+                subscribed.insert(*vni);
+            }),
+            Announcement::Unsubscribe(vni) => self.subscribed.send_modify(|subscribed| {
+                subscribed.remove(vni);
+            }),
+            Announcement::Claim(claim) => {
+                self.names.claim(claim);
+                self.states.claim(claim);
+            }
+            Announcement::Withdraw(place) => {
+                self.names.withdraw(place.vni, place.address);
+                self.states.withdraw(*place);
+            }
+            Announcement::Watch(_) => {}
+        }
+        if self.announcements.send(announcement).is_err() {
+            debug!("announcement dropped: the gossip relay has stopped");
+        }
     }
 }
 
@@ -108,9 +89,9 @@ pub(super) async fn send(
             Announcement::Subscribe(vni) => gossip.attend(vni).await,
             Announcement::Watch(nodes) => gossip.watch(nodes).await,
             Announcement::Unsubscribe(vni) => gossip.leave_network(vni).await,
-            Announcement::Withdraw(vni, address) => {
-                note_announced(&problems, OverlayAddress { vni, address }, None);
-                gossip.withdraw(vni, address).await.map(|_| ())
+            Announcement::Withdraw(place) => {
+                note_announced(&problems, place, None);
+                gossip.withdraw(place.vni, place.address).await.map(|_| ())
             }
             Announcement::Claim(claim) => {
                 let place = OverlayAddress {

@@ -157,11 +157,11 @@ pub(super) async fn start(
             states: gossip.states(),
         },
     );
-    let handle = Handle::new(events.clone()).with_node(node.clone());
+    let handle = Handle::new(events.clone(), Some(node.clone()), Some(encryption));
     let plane = Arc::new(Plane {
         shared,
         commands,
-        swarm: Some(handle.with_encryption(encryption)),
+        swarm: Some(handle),
     });
     context.planes.send_replace(Some(Arc::clone(&plane)));
 

@@ -11,7 +11,7 @@ use overlay_api::{
 };
 use overlay_cluster::{manager::Manager, state::State};
 use overlay_metrics::{Certificates, Consensus, Plane, Snapshot};
-use overlay_model::{OverlayAddress, ServiceId, TaskState, Vni};
+use overlay_model::{ServiceId, TaskState, Vni};
 
 use super::{Collector, process};
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
     status::{
         limits::{self, DockerUse},
         stats, status,
-        traffic::totals,
+        traffic::{Extent, traffic},
     },
 };
 
@@ -69,7 +69,7 @@ impl Collector {
         let limits = self.agent.blocking(move |it| Ok(limits::all(it, &docker)));
         let limits = limits.await?;
         let stats = stats(&self.agent).await?;
-        let traffic = totals(&self.agent).await?;
+        let traffic = traffic(&self.agent, Extent::Metrics).await?;
         let service_volumes = self.totals.lock().update(&traffic).clone();
         Ok(Some(Plane {
             stats,
@@ -112,11 +112,7 @@ fn endpoints(shared: &Shared) -> BTreeMap<String, u64> {
 fn tasks(shared: &Shared, access: &Access) -> BTreeMap<(String, TaskState), u64> {
     let mut counts: BTreeMap<(ServiceId, TaskState), u64> = BTreeMap::new();
     for attachment in shared.directory().iter() {
-        let address = attachment.addresses().next();
-        let place = address.map(|address| OverlayAddress {
-            vni: attachment.vni,
-            address,
-        });
+        let place = attachment.places().next();
         let Some(task) = place.and_then(|place| shared.task_states.of(attachment, place)) else {
             continue;
         };

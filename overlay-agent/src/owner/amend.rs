@@ -1,12 +1,6 @@
 //! Updates a connected endpoint with what is only known after its container has started.
 
-use std::{
-    cell::LazyCell,
-    collections::BTreeSet,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    path::PathBuf,
-    sync::Arc,
-};
+use std::{cell::LazyCell, collections::BTreeSet, net::IpAddr, path::PathBuf, sync::Arc};
 
 use overlay_api::ApiError;
 use overlay_datapath::control::planner;
@@ -74,42 +68,35 @@ impl Owner {
             .get(id)
             .cloned()
             .ok_or_else(|| ApiError::not_found(format!("endpoint {id} not found")))?;
-        let amended = match amendment {
+        let mut amended = Attachment::clone(&present);
+        match amendment {
             Amendment::Names { name, aliases } => {
-                let named = self.named(&present, name, aliases);
+                amended = self.named(&present, name, aliases);
                 // Docker tells them after the start, when the container's default route is final.
-                if (named.service.is_some() || !named.ports.is_empty())
-                    && named.aliases != present.aliases
+                if (amended.service.is_some() || !amended.ports.is_empty())
+                    && amended.aliases != present.aliases
                 {
-                    self.add_reply_routes(&named);
-                    self.reroute_udp_replies(&named);
+                    self.add_reply_routes(&amended);
+                    self.reroute_udp_replies(&amended);
                 }
-                named
             }
-            Amendment::SearchOrder(search_order) => Attachment {
-                search_order,
-                ..(*present).clone()
-            },
+            Amendment::SearchOrder(search_order) => amended.search_order = search_order,
             // Its interface is still on the host, and gets its routes when Docker has moved it.
             Amendment::Starting {
                 name,
                 search_order,
                 policy,
-            } => Attachment {
-                search_order,
-                service: policy.service.as_ref().map(|service| service.id),
-                policy: *policy,
-                ..self.named(&present, name, Vec::new())
-            },
-            Amendment::Moved(namespace) => self.configure_moved(&present, &namespace)?,
-            Amendment::Enter(namespace) => self.enter(&present, &namespace)?,
+            } => {
+                amended = self.named(&present, name, Vec::new());
+                amended.search_order = search_order;
+                amended.service = policy.service.as_ref().map(|service| service.id);
+                amended.policy = *policy;
+            }
+            Amendment::Moved(namespace) => amended = self.configure_moved(&present, &namespace)?,
+            Amendment::Enter(namespace) => amended = self.enter(&present, &namespace)?,
             Amendment::Task(service) => {
-                let task = Attachment {
-                    service,
-                    ..(*present).clone()
-                };
-                self.add_reply_routes(&task);
-                task
+                amended.service = service;
+                self.add_reply_routes(&amended);
             }
             Amendment::Publish(ports) => return self.publish(&present, &ports),
             Amendment::LoseGateway {
@@ -124,25 +111,21 @@ impl Owner {
                 self.follow_bridge_port(&present)?;
                 return Ok(self.shared.directory().get(id).cloned().unwrap_or(present));
             }
-            Amendment::SourceCheck(check) => self.updated(Attachment {
-                is_unchecked: check == SourceCheck::Off,
-                ..(*present).clone()
-            })?,
-            Amendment::Policy(policy) => Attachment {
-                policy: *policy,
-                ..(*present).clone()
-            },
-            Amendment::Groups(groups) => self.updated(Attachment {
-                groups,
-                ..(*present).clone()
-            })?,
-        };
+            Amendment::SourceCheck(check) => {
+                amended.is_unchecked = check == SourceCheck::Off;
+                self.reconciler
+                    .update(&amended)
+                    .map_err(|it| refused(&it))?;
+            }
+            Amendment::Policy(policy) => amended.policy = *policy,
+            Amendment::Groups(groups) => {
+                amended.groups = groups;
+                self.reconciler
+                    .update(&amended)
+                    .map_err(|it| refused(&it))?;
+            }
+        }
         self.save_amended(present, amended)
-    }
-
-    fn updated(&mut self, amended: Attachment) -> Result<Attachment, ApiError> {
-        let updated = self.reconciler.update(&amended);
-        updated.map_err(|error| refused(&error)).map(|()| amended)
     }
 
     pub(super) fn save_amended(
@@ -361,11 +344,8 @@ fn remaining(port: &PortRequest, own: &[IpAddr], served: &[IpAddr]) -> Option<Po
             let open = own.iter().filter(|own| !has_family(served, **own));
             match open.collect::<Vec<_>>()[..] {
                 [] => return None,
-                [IpAddr::V4(_)] if own.len() > 1 => {
-                    port.spec.address = Some(Ipv4Addr::UNSPECIFIED.into());
-                }
-                [IpAddr::V6(_)] if own.len() > 1 => {
-                    port.spec.address = Some(Ipv6Addr::UNSPECIFIED.into());
+                [only] if own.len() > 1 => {
+                    port.spec.address = Some(routes::everywhere(*only).addr());
                 }
                 _ => {}
             }

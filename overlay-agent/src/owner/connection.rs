@@ -160,11 +160,7 @@ impl Owner {
             if !gone.is_unmoved() {
                 self.route_groups(&gone);
             }
-            let vni = gone.vni;
-            let places = gone
-                .addresses()
-                .map(|address| OverlayAddress { vni, address });
-            self.cooldown.begin(places);
+            self.cooldown.begin(gone.places());
             self.forget_resolver(&gone);
             for kind in [Kind::Routes, Kind::File, Kind::Group] {
                 self.shared.problems.resolve(kind, &gone.id);

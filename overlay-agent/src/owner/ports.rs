@@ -3,10 +3,10 @@
 use std::{net::IpAddr, ops::RangeInclusive};
 
 use overlay_api::ApiError;
-use overlay_datapath::control::{OperationError, OperationErrorKind, planner};
+use overlay_datapath::control::{OperationErrorKind, planner};
 use overlay_model::{ClusterView, PortKey, PortRequest, PublishMode, PublishedPort, ServiceId};
 
-use super::{Owner, addresses::Chosen, interface};
+use super::{Owner, addresses::Chosen, interface::refused};
 
 /// Range of automatically chosen ports, the same as Docker's.
 const DYNAMIC_PORTS: RangeInclusive<u16> = 32_768..=60_999;
@@ -86,7 +86,8 @@ impl Owner {
         }
         if let Some(published) = spec.published {
             let port = spec.at(published);
-            self.reserve(&port, addresses).map_err(refused)?;
+            let reserved = self.reconciler.reserve(&keys_of(&port, addresses)?);
+            reserved.map_err(|error| refused(&error))?;
             return Ok(port);
         }
         let (range, candidates) = match request.among.clone() {
@@ -95,10 +96,10 @@ impl Owner {
         };
         let candidates = candidates.into_iter().map(|port| spec.at(port));
         for port in candidates.filter(|port| !own.iter().any(|own| own.meets(port))) {
-            match self.reserve(&port, addresses) {
+            match self.reconciler.reserve(&keys_of(&port, addresses)?) {
                 Ok(()) => return Ok(port),
-                Err(PublishError::Port(error)) if is_taken(&error) => {}
-                Err(error) => return Err(refused(error)),
+                Err(error) if error.kind == OperationErrorKind::Taken => {}
+                Err(error) => return Err(refused(&error)),
             }
         }
         Err(ApiError::conflict(format!(
@@ -108,27 +109,6 @@ impl Owner {
         ))
         .with_help("specify another port to publish"))
     }
-
-    fn reserve(&mut self, port: &PublishedPort, addresses: &[IpAddr]) -> Result<(), PublishError> {
-        let keys = planner::port_keys(port, addresses.iter().copied());
-        let keys: Vec<PortKey> = keys.collect();
-        if keys.is_empty() {
-            return Err(PublishError::Family(port.clone()));
-        }
-        self.reconciler.reserve(&keys).map_err(PublishError::Port)
-    }
-}
-
-/// Why a port is not published.
-enum PublishError {
-    /// The host address is in a family that the network does not have.
-    Family(PublishedPort),
-    /// It is in use, or the system refuses it.
-    Port(OperationError),
-}
-
-fn is_taken(error: &OperationError) -> bool {
-    error.kind == OperationErrorKind::Taken
 }
 
 /// Ports to try, from a random one on. After each, `following` more fit into the range.
@@ -141,16 +121,16 @@ fn dynamic_ports(following: u16) -> Vec<u16> {
         .collect()
 }
 
-fn refused(error: PublishError) -> ApiError {
-    match error {
-        PublishError::Family(port) => {
-            let at = port.address.map(|address| address.to_string());
-            ApiError::bad_request(format!(
-                "cannot publish on {}: the endpoint has no address in the same IP family",
-                at.unwrap_or_else(|| port.to_string())
-            ))
-            .with_help("publish the port on an address in an IP family that the network uses")
-        }
-        PublishError::Port(error) => interface::refused(&error),
+/// Fails if the host address is in a family that the network does not have.
+fn keys_of(port: &PublishedPort, addresses: &[IpAddr]) -> Result<Vec<PortKey>, ApiError> {
+    let keys: Vec<PortKey> = planner::port_keys(port, addresses.iter().copied()).collect();
+    if !keys.is_empty() {
+        return Ok(keys);
     }
+    let at = port.address.map(|address| address.to_string());
+    Err(ApiError::bad_request(format!(
+        "cannot publish on {}: the endpoint has no address in the same IP family",
+        at.unwrap_or_else(|| port.to_string())
+    ))
+    .with_help("publish the port on an address in an IP family that the network uses"))
 }

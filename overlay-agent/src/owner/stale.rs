@@ -17,7 +17,7 @@ use overlay_model::{
 };
 
 use super::{DataPlaneError, Owner};
-use crate::host_network::front;
+use crate::host_network::{front, routes::everywhere};
 
 /// More searches by the kernel take longer than one listing of all entries.
 const MAX_SELECTIONS: usize = 6;
@@ -214,11 +214,7 @@ fn published(
     }
     let mut protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter();
     let protocol = protocols.find(|it| it.number() == protocol)?;
-    let every: IpAddr = if server.is_ipv4() {
-        Ipv4Addr::UNSPECIFIED.into()
-    } else {
-        Ipv6Addr::UNSPECIFIED.into()
-    };
+    let every = everywhere(server.ip()).addr();
     [every, server.ip()].into_iter().find_map(|address| {
         let port = PortKey {
             address,

@@ -11,8 +11,7 @@ use overlay_datapath::{
 };
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{
-    Attachment, Desired, DirectPath, Encap, FIRST_LOCAL_NUMBER, OverlayAddress, TransitPools, Xdp,
-    chain,
+    Attachment, Desired, DirectPath, Encap, FIRST_LOCAL_NUMBER, TransitPools, Xdp, chain,
 };
 use tracing::{info, warn};
 
@@ -305,12 +304,7 @@ fn restore(
                 "removing an endpoint whose interface disappeared while the agent was stopped"
             );
             super::bridge_port::close_abandoned(&attachment, desired);
-            let vni = attachment.vni;
-            cooldown.begin(
-                attachment
-                    .addresses()
-                    .map(|address| OverlayAddress { vni, address }),
-            );
+            cooldown.begin(attachment.places());
             store.remove(&attachment.id)?;
         }
     }

@@ -35,10 +35,8 @@ impl Directory {
         let name = (attachment.network.clone(), attachment.name.clone());
         self.names.insert(name, id.clone());
         self.interfaces.insert(attachment.host_ifindex, id.clone());
-        for address in attachment.addresses() {
-            let vni = attachment.vni;
-            self.places
-                .insert(OverlayAddress { vni, address }, id.clone());
+        for place in attachment.places() {
+            self.places.insert(place, id.clone());
         }
         self.namespaces
             .insert((attachment.namespace, attachment.vni), id.clone());
@@ -54,9 +52,8 @@ impl Directory {
         self.names
             .remove(&(attachment.network.clone(), attachment.name.clone()));
         self.interfaces.remove(&attachment.host_ifindex);
-        for address in attachment.addresses() {
-            let vni = attachment.vni;
-            self.places.remove(&OverlayAddress { vni, address });
+        for place in attachment.places() {
+            self.places.remove(&place);
         }
         self.namespaces
             .remove(&(attachment.namespace, attachment.vni));

@@ -17,41 +17,25 @@ use overlay_model::{
 
 use crate::{agent::Agent, host_network::DNS_ADDRESSES, shared::Shared};
 
-pub(crate) async fn traffic(agent: &Agent) -> Result<Traffic, ApiError> {
-    let swarm = match agent.access() {
-        Ok(access) => {
-            let view = access.view.borrow().clone();
+pub(crate) async fn traffic(agent: &Agent, extent: Extent) -> Result<Traffic, ApiError> {
+    let mut swarm = Known::default();
+    if let Ok(access) = agent.access() {
+        swarm.services.clone_from(&access.view.borrow().services);
+        if extent == Extent::Everything {
             // Without the gossip, nobody announces anything.
-            let observed = access.gossip.observed().await.unwrap_or_default();
-            Known {
-                services: view.services.clone(),
-                claims: observed.claims,
-            }
+            swarm.claims = access.gossip.observed().await.unwrap_or_default().claims;
         }
-        Err(_static) => Known::default(),
-    };
+    }
     agent
-        .blocking(move |shared| read(shared, &swarm, Extent::Everything))
-        .await
-}
-
-/// The same for metrics, which are read often: without pairs, without endpoints that are no tasks, and without what the
-/// gossip knows, so that tasks of other nodes have no names.
-pub(crate) async fn totals(agent: &Agent) -> Result<Traffic, ApiError> {
-    let access = agent.access();
-    let services = access.map(|access| access.view.borrow().services.clone());
-    let swarm = Known {
-        services: services.unwrap_or_default(),
-        claims: BTreeMap::new(),
-    };
-    agent
-        .blocking(move |shared| read(shared, &swarm, Extent::Metrics))
+        .blocking(move |shared| read(shared, &swarm, extent))
         .await
 }
 
 #[derive(Clone, Copy, Eq, PartialEq)]
-enum Extent {
+pub(crate) enum Extent {
     Everything,
+    /// Metrics are read often: without pairs, without endpoints that are no tasks, and without what the gossip knows, so that
+    /// tasks of other nodes have no names.
     Metrics,
 }
 

@@ -9,7 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    MacAddress, PublishedPort, ServiceId, Vni,
+    MacAddress, OverlayAddress, PublishedPort, ServiceId, Vni,
     policy::{EndpointPolicy, Names},
     switch::UNCHECKED,
 };
@@ -150,5 +150,12 @@ impl Attachment {
         let v4 = self.ipv4.map(|(address, _)| IpAddr::V4(address));
         let v6 = self.ipv6.map(|(address, _)| IpAddr::V6(address));
         v4.into_iter().chain(v6)
+    }
+
+    /// The same, each with its network.
+    pub fn places(&self) -> impl Iterator<Item = OverlayAddress> {
+        let vni = self.vni;
+        self.addresses()
+            .map(move |address| OverlayAddress { vni, address })
     }
 }

@@ -11,7 +11,7 @@ mod rule;
 #[cfg(test)]
 mod tests;
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use overlay_api::types::{Check, CheckKind};
@@ -31,20 +31,12 @@ use crate::{
         firewall::{DOCKER_USER, Firewall, legacy_listings, listing::Ruleset},
         front, host_address, is_own_table, nft_text,
         port_users::Listeners,
+        routes::anywhere,
     },
     shared::Shared,
 };
 
 const NAME: &str = "firewall";
-
-/// A documentation address (RFC 5737, RFC 3849) that represents any destination on the internet.
-fn anywhere(is_v4: bool) -> IpAddr {
-    if is_v4 {
-        Ipv4Addr::new(203, 0, 113, 1).into()
-    } else {
-        Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1).into()
-    }
-}
 
 /// An arbitrary ephemeral port.
 const ANY_PORT: u16 = 50_000;

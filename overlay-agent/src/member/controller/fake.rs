@@ -1,13 +1,14 @@
 //! In-memory managers and gossip for tests.
 
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use overlay_api::ApiError;
-use overlay_model::{Claim, Lease, NodeId, Vni};
+use overlay_model::{Claim, Lease, NodeId, OverlayAddress, Vni};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{Announce, Leases};
+use super::{Announce, Announcement, Leases};
+use crate::owner::addresses::LeaseRequest;
 
 /// Leases the blocks of `free`, one after the other.
 #[derive(Debug, Default)]
@@ -49,18 +50,18 @@ impl LeaseState {
 }
 
 impl Leases for FakeLeases {
-    async fn lease(&self, vni: Vni, is_ipv4: bool) -> Result<Lease, ApiError> {
+    async fn lease(&self, vni: Vni, request: LeaseRequest) -> Result<Lease, ApiError> {
         let mut state = self.state();
+        let is_ipv4 = match request {
+            LeaseRequest::Any { is_ipv4 } => is_ipv4,
+            LeaseRequest::Exact(address) => return state.grant(vni, Some(address.into())),
+        };
         let free = &state.free;
         let at = free
             .iter()
             .position(|block| block.addr().is_ipv4() == is_ipv4);
         let block = at.map(|at| state.free.remove(at));
         state.grant(vni, block)
-    }
-
-    async fn lease_exact(&self, vni: Vni, address: IpAddr) -> Result<Lease, ApiError> {
-        self.state().grant(vni, Some(address.into()))
     }
 
     async fn release(&self, lease: Lease) -> Result<(), ApiError> {
@@ -88,43 +89,31 @@ impl FakeAnnounce {
     pub(super) fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.messages.lock())
     }
-
-    fn record(&self, message: String) {
-        self.messages.lock().push(message);
-    }
 }
 
 impl Announce for FakeAnnounce {
-    fn subscribe(&self, vni: Vni) {
-        self.record(format!("subscribe {vni}"));
-    }
-
-    fn unsubscribe(&self, vni: Vni) {
-        self.record(format!("unsubscribe {vni}"));
-    }
-
-    fn claim(&self, claim: Claim) {
-        let Claim {
-            vni,
-            address,
-            name,
-            index,
-            task,
-            ..
-        } = claim;
-        let state = task
-            .map(|task| format!(", {:?}", task.state))
-            .unwrap_or_default();
-        self.record(format!(
-            "claim {vni} {address} for {name} by {index}{state}"
-        ));
-    }
-
-    fn watch(&self, nodes: BTreeSet<NodeId>) {
-        self.record(format!("watch {}", nodes.len()));
-    }
-
-    fn withdraw(&self, vni: Vni, address: IpAddr) {
-        self.record(format!("withdraw {vni} {address}"));
+    fn send(&self, announcement: Announcement) {
+        let message = match announcement {
+            Announcement::Subscribe(vni) => format!("subscribe {vni}"),
+            Announcement::Unsubscribe(vni) => format!("unsubscribe {vni}"),
+            Announcement::Claim(Claim {
+                vni,
+                address,
+                name,
+                index,
+                task,
+                ..
+            }) => {
+                let state = task
+                    .map(|task| format!(", {:?}", task.state))
+                    .unwrap_or_default();
+                format!("claim {vni} {address} for {name} by {index}{state}")
+            }
+            Announcement::Withdraw(OverlayAddress { vni, address }) => {
+                format!("withdraw {vni} {address}")
+            }
+            Announcement::Watch(nodes) => format!("watch {}", nodes.len()),
+        };
+        self.messages.lock().push(message);
     }
 }

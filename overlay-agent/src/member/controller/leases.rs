@@ -116,10 +116,7 @@ impl<L: Leases> Controller<L> {
         }
         let leases = Arc::clone(&self.leases);
         self.pending_requests.spawn(async move {
-            let granted = match request {
-                LeaseRequest::Any { is_ipv4 } => leases.lease(vni, is_ipv4).await,
-                LeaseRequest::Exact(address) => leases.lease_exact(vni, address).await,
-            };
+            let granted = leases.lease(vni, request).await;
             Response::Leased(vni, request, granted)
         });
     }
@@ -300,10 +297,7 @@ impl<L: Leases> Controller<L> {
     }
 
     fn unleased_of(&self, endpoint: &Attachment) -> impl Iterator<Item = OverlayAddress> {
-        let vni = endpoint.vni;
-        let places = endpoint
-            .addresses()
-            .map(move |address| OverlayAddress { vni, address });
+        let places = endpoint.places();
         places.filter(|place| endpoint.conflict.is_none() && self.is_unleased(*place))
     }
 
@@ -322,7 +316,8 @@ impl<L: Leases> Controller<L> {
         {
             let leases = Arc::clone(&self.leases);
             self.pending_requests.spawn(async move {
-                let granted = leases.lease_exact(place.vni, place.address).await;
+                let request = LeaseRequest::Exact(place.address);
+                let granted = leases.lease(place.vni, request).await;
                 if is_unanswered(&granted) {
                     sleep(RETRY_INTERVAL).await;
                 }

@@ -38,7 +38,7 @@ use tokio::{
 };
 use tracing::{error, info, trace, warn};
 
-pub(super) use self::traits::{Announce, Leases};
+pub(super) use self::traits::{Announce, Announcement, Leases};
 use self::{
     endpoints::{Changes, Endpoints},
     idle::Idle,
@@ -194,10 +194,10 @@ impl<L: Leases> Controller<L> {
         let tasks = Tasks::resumed(endpoints.keys(), cluster.this(), cluster.view());
         let subscribed: BTreeSet<Vni> = announced.keys().map(|place| place.vni).collect();
         for vni in &subscribed {
-            announce.subscribe(*vni);
+            announce.send(Announcement::Subscribe(*vni));
         }
         for claim in announced.values() {
-            announce.claim(claim.clone());
+            announce.send(Announcement::Claim(claim.clone()));
         }
         let identities = IdentityChanges {
             services: changed_services(&ClusterView::default(), cluster.view()),
@@ -404,11 +404,8 @@ impl<L: Leases> Controller<L> {
         });
         for endpoint in affected {
             let reason = format!("network {} was removed", endpoint.network);
-            let vni = endpoint.vni;
-            let address = endpoint.addresses().next();
-            self.batch
-                .lost
-                .extend(address.map(|address| (OverlayAddress { vni, address }, reason)));
+            let place = endpoint.places().next();
+            self.batch.lost.extend(place.map(|place| (place, reason)));
         }
     }
 
@@ -500,7 +497,7 @@ impl<L: Leases> Controller<L> {
         for place in &changes.vacated {
             self.cluster.vacate(*place);
             if self.announced.remove(place).is_some() {
-                self.announce.withdraw(place.vni, place.address);
+                self.announce.send(Announcement::Withdraw(*place));
             }
         }
         self.tasks.plan(changes.touched.iter(), &mut self.cluster);
@@ -537,11 +534,11 @@ impl<L: Leases> Controller<L> {
     fn update_subscriptions(&mut self, networks: BTreeSet<Vni>) {
         for vni in self.subscribed.difference(&networks) {
             info!(network = %vni, "unsubscribing from the network: no longer used on this node");
-            self.announce.unsubscribe(*vni);
+            self.announce.send(Announcement::Unsubscribe(*vni));
         }
         for vni in networks.difference(&self.subscribed) {
             info!(network = %vni, "subscribing to the network");
-            self.announce.subscribe(*vni);
+            self.announce.send(Announcement::Subscribe(*vni));
         }
         self.subscribed = networks;
     }
@@ -550,7 +547,7 @@ impl<L: Leases> Controller<L> {
     fn claim<'a>(&mut self, endpoints: impl Iterator<Item = &'a Arc<Attachment>>) {
         for (place, claim) in claims(&self.cluster, &self.tasks, endpoints, &self.announced) {
             if self.announced.get(&place) != Some(&claim) {
-                self.announce.claim(claim.clone());
+                self.announce.send(Announcement::Claim(claim.clone()));
                 self.announced.insert(place, claim);
             }
         }
@@ -608,7 +605,7 @@ impl<L: Leases> Controller<L> {
             .map_err(|_closed| Stopping)?;
         let servers = self.cluster.servers();
         if servers != self.watched {
-            self.announce.watch(servers.clone());
+            self.announce.send(Announcement::Watch(servers.clone()));
             self.watched = servers;
         }
         Ok(())

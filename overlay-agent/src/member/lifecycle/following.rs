@@ -139,9 +139,7 @@ impl Lifecycle {
     pub(crate) async fn abandon(&self) -> Result<(), ApiError> {
         let mut member = self.member.lock().await;
         self.detach_all().await?;
-        if let Some(running) = member.take() {
-            self.stop(running).await;
-        }
+        self.stop(member.take()).await;
         for warning in self.clear()? {
             warn!("{warning}");
         }
@@ -166,9 +164,7 @@ impl Lifecycle {
         if !has_log && let Some(copy) = newest.take() {
             newest = Some(self.newer_from_workers(copy, node_addresses).await?);
         }
-        if let Some(running) = member.take() {
-            self.stop(running).await;
-        }
+        self.stop(member.take()).await;
         if let Some(own) = before
             .as_ref()
             .and_then(|saved| self.own_backup(saved.node))

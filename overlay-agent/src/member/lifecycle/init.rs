@@ -127,9 +127,7 @@ impl Lifecycle {
             let node_addresses = addresses::select(&request.addresses, &settings, port, None)?;
             with_addresses(local, node_addresses)
         };
-        if let Some(running) = member.take() {
-            self.stop(running).await;
-        }
+        self.stop(member.take()).await;
         let credentials = self
             .credentials(&local)
             .map_err(|error| ApiError::internal(&error))?;

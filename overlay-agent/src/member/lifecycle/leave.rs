@@ -63,9 +63,7 @@ impl Lifecycle {
         self.detach_all().await?;
         let is_log_in_use = access.manager().is_some();
         drop(access);
-        if let Some(running) = member.take() {
-            self.stop(running).await;
-        }
+        self.stop(member.take()).await;
         remove_plane(&self.context.settings);
         let kept = if is_log_in_use {
             self.disk().destroy().map(|()| None)

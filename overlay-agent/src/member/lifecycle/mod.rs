@@ -314,12 +314,11 @@ impl Lifecycle {
     /// Stops. Everything in the kernel and on disk stays as it is.
     pub(crate) async fn shut_down(&self) {
         let running = self.member.lock().await.take();
-        if let Some(running) = running {
-            self.stop(running).await;
-        }
+        self.stop(running).await;
     }
 
-    async fn stop(&self, running: Running) {
+    async fn stop(&self, running: Option<Running>) {
+        let Some(running) = running else { return };
         self.access.send_replace(None);
         self.context.planes.send_replace(None);
         running.may_end.cancel();

@@ -168,10 +168,7 @@ impl Lifecycle {
         before: &LocalNode,
         now: LocalNode,
     ) -> Result<(), MemberError> {
-        let running = member.take();
-        if let Some(running) = running {
-            self.stop(running).await;
-        }
+        self.stop(member.take()).await;
         let credentials = self.credentials(&now)?;
         Self::check_no_original(before, &now, &credentials).await?;
         let started = Member::start(&self.context, now, credentials, Begin::Restart).await?;

@@ -64,9 +64,7 @@ impl Lifecycle {
         let mut takeover = takeover.map_err(|error| ApiError::conflict(chain(&error)))?;
         takeover.local.behind = node_addresses.behind;
         takeover.local.docker = before.as_ref().and_then(|saved| saved.docker.clone());
-        if let Some(running) = member.take() {
-            self.stop(running).await;
-        }
+        self.stop(member.take()).await;
         let (running, kept) = self.start_restored(&takeover, before.is_none()).await?;
         *member = Some(running);
         self.restored(&heard, takeover, kept)

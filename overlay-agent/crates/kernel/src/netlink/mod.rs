@@ -45,7 +45,7 @@ pub(crate) use self::error::Failure;
 pub use self::{
     address::InterfaceAddress,
     conntrack::{Connection, Conntrack, Selection},
-    error::Error,
+    error::{Error, if_found},
     features::{Feature, disable_feature, feature, takes_xdp_frames},
     firewall::{FirewallWatcher, ruleset_generation, table_names},
     interfaces::Interface,

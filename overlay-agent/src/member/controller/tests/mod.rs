@@ -191,7 +191,7 @@ impl World {
             }
         });
         Self {
-            handle: Handle::new(swarm_events.clone()),
+            handle: Handle::new(swarm_events.clone(), None, None),
             swarm_events,
             owner,
             leases,

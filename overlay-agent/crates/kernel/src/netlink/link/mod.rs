@@ -191,10 +191,7 @@ impl Socket {
 
     /// The interface with this name, if there is one.
     pub fn find_link(&mut self, name: &str) -> Result<Option<Link>, Error> {
-        match self.link_by_name(name) {
-            Err(error) if error.is_not_found() => Ok(None),
-            result => result.map(Some),
-        }
+        super::if_found(self.link_by_name(name))
     }
 
     /// All interfaces, in the kernel's order. Slow in the namespace of a host with many containers: use
