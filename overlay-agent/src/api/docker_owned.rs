@@ -1,6 +1,6 @@
 //! Refuses the changes that would be undone, because the cluster copies Docker Swarm. Each refusal has Docker's command.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use overlay_api::{
     ApiError,
@@ -12,7 +12,11 @@ use overlay_model::{
     policy::{Direction, STACK},
 };
 
-use crate::{agent::Agent, member::Access, status::managers::observed_nodes};
+use crate::{
+    agent::{Agent, docker::assignable_vip},
+    member::Access,
+    status::managers::observed_nodes,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -45,6 +49,32 @@ async fn has_service(agent: &Agent, access: &Access, service: &ClusterService) -
         || follows_docker(access),
         |it| it.may_hide(id) || it.objects.iter().any(|it| it.id == *id),
     )
+}
+
+/// Fails if options set a new fixed virtual IP that Docker may assign. If Docker does not answer, the managers take the address away
+/// when it does assign it.
+pub(super) async fn check_fixed_vips(
+    agent: &Agent,
+    access: &Access,
+    options: &BTreeMap<String, String>,
+    present: Option<&ClusterService>,
+) -> Result<(), ApiError> {
+    let value = options.get(ClusterService::VIP).map_or("", String::as_str);
+    let held = present.map(ClusterService::fixed_vips).unwrap_or_default();
+    let view = access.view.borrow().clone();
+    for address in ClusterService::parse_vips(value).unwrap_or_default() {
+        let mut networks = view.networks.values();
+        let known = networks.find(|it| it.network.subnet_of(address).is_some());
+        if let Some(id) = known.and_then(ClusterNetwork::docker_network)
+            && !held.contains(&address)
+            && let Some(listed) = ask(agent, async |engine: Engine| engine.networks().await).await
+            && let Some(network) = listed.objects.iter().find(|it| it.id == id)
+            && network.may_assign(address)
+        {
+            return Err(assignable_vip(address, network));
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn check_service_removal(

@@ -103,6 +103,7 @@ async fn create(agent: Arc<Agent>, mut call: ServiceCreate) -> Result<ServiceCre
     for (option, value) in &mut call.options {
         normalise(option, value);
     }
+    docker_owned::check_fixed_vips(&agent, &access, &call.options, None).await?;
     let networks = network_ids(&access, &call.networks)?;
     let with_vips = match call.mode {
         EndpointMode::Vip => networks.as_slice(),
@@ -148,6 +149,7 @@ async fn update(agent: Arc<Agent>, mut call: ServiceUpdate) -> Result<ServiceInf
     if let Some(present) = &present {
         docker_owned::check_service_update(&agent, &access, present, &call).await?;
     }
+    docker_owned::check_fixed_vips(&agent, &access, &call.options, present.as_deref()).await?;
     let add_networks = network_ids(&access, &call.add_networks)?;
     check_capacity(&agent, &access, &call.add_ports, &add_networks)?;
     Rules::of_labels(&call.add_labels)

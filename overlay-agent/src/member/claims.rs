@@ -5,7 +5,6 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use overlay_datapath::control::planner::Cluster;
-use overlay_gossip::announced_aliases;
 use overlay_model::{Attachment, Claim, ClusterView, MacAddress, OverlayAddress, policy::Origin};
 use tracing::warn;
 
@@ -31,7 +30,7 @@ pub(super) fn claims<'a>(
             let derived = MacAddress::derived(place.address);
             let claim = Claim {
                 origin: origin(endpoint, cluster.view()),
-                aliases: endpoint.aliases[..announced_aliases(endpoint)].to_vec(),
+                aliases: endpoint.aliases.clone(),
                 task: tasks.claim(endpoint, cluster.view()),
                 vni: place.vni,
                 address: place.address,
@@ -51,19 +50,6 @@ pub(super) fn origin(endpoint: &Attachment, view: &ClusterView) -> Origin {
     } else {
         endpoint.policy.origin.clone()
     }
-}
-
-/// A warning if an endpoint has more aliases than fit in a claim.
-pub(crate) fn unannounced_aliases(endpoint: &Attachment) -> Option<String> {
-    let left_out = &endpoint.aliases[announced_aliases(endpoint)..];
-    (!left_out.is_empty()).then(|| {
-        format!(
-            "the name and aliases of {} exceed the total length limit, so other nodes cannot resolve these aliases: \
-             {}; use fewer or shorter aliases",
-            endpoint.name,
-            left_out.join(", ")
-        )
-    })
 }
 
 /// Index of the claim in the managers' log.

@@ -37,7 +37,6 @@ mod watcher;
 pub(crate) use addresses::{any_address, host_routes};
 pub(crate) use advice::{BY_HAND, how_to_join};
 pub(crate) use backup::content;
-pub(crate) use claims::unannounced_aliases;
 use controller::SwarmEvent;
 pub use encryption::{HOLD_ESP_PORT, hold_esp_port};
 pub(crate) use handle::{AttachPermit, Handle};

@@ -8,7 +8,7 @@ use overlay_model::{Attachment, Claim, ClusterView, MacAddress, NodeId, Publishe
 use super::{local, nodes::hostname};
 use crate::{
     agent::Agent,
-    member::{Access, all_claims, known_claims, unannounced_aliases},
+    member::{Access, all_claims, known_claims},
     shared::Shared,
 };
 
@@ -21,7 +21,6 @@ pub(crate) async fn attached(
     let mut info = EndpointInfo::new(endpoint, EndpointState::Up, local::pools(shared));
     if let Ok(access) = agent.access() {
         info.warnings = duplicate_name_warnings(&access, shared, endpoint).await;
-        info.warnings.extend(unannounced_aliases(endpoint));
     }
     info
 }

@@ -189,12 +189,13 @@ impl Responder {
             Transport::Tcp => MAX_MESSAGE_SIZE,
         };
         let is_known = matches!(resolution, Resolution::Local(_));
-        let withheld = if is_known {
-            Vec::new()
-        } else {
-            withheld(&zone, &client, name)
+        let withheld = match resolution {
+            Resolution::Local(_) | Resolution::Domain => Vec::new(),
+            Resolution::Forward | Resolution::Refused => withheld(&zone, &client, name),
         };
-        let rivals = if withheld.is_empty() {
+        let rivals = if resolution == Resolution::Domain {
+            0
+        } else if withheld.is_empty() {
             rivals(&zone, &client, name)
         } else {
             client.foreign.len()
@@ -204,26 +205,27 @@ impl Responder {
                 let reply = self.answer(&query, answer, limit);
                 reply.map_or(Step::Nothing, Step::Reply)
             }
-            resolution @ (Resolution::Local(_) | Resolution::Forward | Resolution::Refused) => {
-                Step::Forward(Box::new(ForwardRequest {
-                    service: (rivals != 0)
-                        .then(|| live_service(&zone, &client, name))
-                        .flatten(),
-                    question: Question {
-                        message: message.to_vec(),
-                        end: query.end,
-                        is_tcp: transport == Transport::Tcp,
-                    },
-                    query,
-                    source,
-                    client,
-                    is_held: is_held && is_known,
-                    withheld,
-                    resolution,
-                    rivals,
-                    limit,
-                }))
-            }
+            resolution @ (Resolution::Local(_)
+            | Resolution::Domain
+            | Resolution::Forward
+            | Resolution::Refused) => Step::Forward(Box::new(ForwardRequest {
+                service: (rivals != 0)
+                    .then(|| live_service(&zone, &client, name))
+                    .flatten(),
+                question: Question {
+                    message: message.to_vec(),
+                    end: query.end,
+                    is_tcp: transport == Transport::Tcp,
+                },
+                query,
+                source,
+                client,
+                is_held: is_held && is_known,
+                withheld,
+                resolution,
+                rivals,
+                limit,
+            })),
         }
     }
 

@@ -14,7 +14,7 @@ mod testing;
 mod transport;
 
 pub use self::{
-    core::{Changes, ClaimError, Pace, announced_aliases},
+    core::{Changes, ClaimError, Pace},
     runner::{
         ClaimRefused, GossipCounters, GossipHandle, GossipRunner, GossipSettings, Known, NodeState,
         Stopped, Subscription, Update, UserMessage, next_epoch,

@@ -13,13 +13,18 @@ use super::{ClusterService, Protocol, PublishedPort, TaskState, Vni};
 /// Published ports. A range has its first.
 type Ports = BTreeSet<(u16, Protocol)>;
 
+/// The other names of a service or a task in each network.
+pub type Aliases = BTreeMap<Vni, Vec<String>>;
+
 /// The default is that of a service which Docker does not have.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct DockerState {
     pub is_of_docker: bool,
     /// See [`ClusterService::IDLE`].
     pub is_idle: bool,
-    aliases: BTreeMap<Vni, Vec<String>>,
+    aliases: Aliases,
+    /// See [`ClusterService::TASK_ALIASES`].
+    pub task_aliases: Vec<(BTreeSet<String>, Aliases)>,
     /// See [`ClusterService::MOVING`].
     moving: Option<Ports>,
     /// See [`ClusterService::YIELDED`].
@@ -86,7 +91,16 @@ fn read_ports(label: &str) -> Ports {
     label.split(',').filter_map(port).collect()
 }
 
-fn read_aliases(label: &str) -> BTreeMap<Vni, Vec<String>> {
+fn read_task_aliases(label: &str) -> Vec<(BTreeSet<String>, Aliases)> {
+    let group = |text: &str| {
+        let (tasks, aliases) = text.split_once(':')?;
+        let tasks = tasks.split(',').map(str::to_owned);
+        Some((tasks.collect(), read_aliases(aliases)))
+    };
+    label.split(";;").filter_map(group).collect()
+}
+
+fn read_aliases(label: &str) -> Aliases {
     let network = |text: &str| {
         let (vni, names) = text.split_once('=')?;
         let vni = Vni::try_from(vni.parse::<u32>().ok()?).ok()?;
@@ -107,6 +121,10 @@ impl ClusterService {
 
     /// The label with the other names of a service of Docker's swarm, by VNI: `4096=web www;4097=web`.
     pub const ALIASES: &str = "overlay.docker.aliases";
+
+    /// The label with the running tasks whose aliases differ from those, because an update has not reached them:
+    /// `TASK,TASK:4096=old;4097=old;;TASK:4096=older`.
+    pub const TASK_ALIASES: &str = "overlay.docker.task-aliases";
 
     /// The label that is `true` while Docker's managers know of no running task.
     pub const IDLE: &str = "overlay.docker.idle";
@@ -134,7 +152,7 @@ impl ClusterService {
     pub const OF_TASKS: [&str; 4] = [Self::ENDING, Self::IDLE, Self::MOVING, Self::YIELDED];
 
     /// The value of the label [`Self::ALIASES`]. Aliases with its separators are left out: no resolver asks for those.
-    pub fn aliases_label(aliases: &BTreeMap<Vni, Vec<String>>) -> String {
+    pub fn aliases_label(aliases: &Aliases) -> String {
         let of_network = |(vni, aliases): (&Vni, &Vec<String>)| {
             let aliases = aliases.iter().map(String::as_str);
             let aliases: Vec<&str> = aliases.filter(|it| !it.contains([' ', ';'])).collect();
@@ -142,6 +160,17 @@ impl ClusterService {
         };
         let networks: Vec<String> = aliases.iter().filter_map(of_network).collect();
         networks.join(";")
+    }
+
+    /// The value of the label [`Self::TASK_ALIASES`], from the identifiers and aliases of those tasks.
+    pub fn task_aliases_label<'a>(tasks: impl Iterator<Item = (&'a str, Aliases)>) -> String {
+        let mut groups: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+        for (task, aliases) in tasks {
+            let group = groups.entry(Self::aliases_label(&aliases)).or_default();
+            group.insert(task);
+        }
+        let group = |(aliases, tasks)| format!("{}:{aliases}", Vec::from_iter(tasks).join(","));
+        Vec::from_iter(groups.into_iter().map(group)).join(";;")
     }
 
     /// The value of the labels [`Self::MOVING`], [`Self::YIELDED`] and [`Self::OWN_PORTS`].
@@ -156,6 +185,7 @@ impl ClusterService {
             is_of_docker: self.is_of_docker(),
             is_idle: label(Self::IDLE) == Some("true"),
             aliases: read_aliases(label(Self::ALIASES).unwrap_or_default()),
+            task_aliases: read_task_aliases(label(Self::TASK_ALIASES).unwrap_or_default()),
             moving: label(Self::MOVING).map(read_ports),
             own_ports: read_ports(label(Self::OWN_PORTS).unwrap_or_default()),
             yielded: read_ports(label(Self::YIELDED).unwrap_or_default()),
@@ -178,10 +208,15 @@ impl ClusterService {
         self.listed(Self::ENDING)
     }
 
-    /// Whether Docker's managers have decided to end the task whose container has this name: `SERVICE.SLOT.TASK`.
+    /// Whether Docker's managers have decided to end the task whose container has this name.
     pub fn is_ending(&self, container: &str) -> bool {
-        let task = container.rsplit_once('.').map(|(_, task)| task);
+        let task = Self::task_of(container);
         self.ending_tasks().any(|ending| Some(ending) == task)
+    }
+
+    /// Docker's identifier of the task whose container has this name: `SERVICE.SLOT.TASK`.
+    pub fn task_of(container: &str) -> Option<&str> {
+        container.rsplit_once('.').map(|(_, task)| task)
     }
 
     /// The addresses of the label [`Self::ADDRESSES`]; `None` without that label.

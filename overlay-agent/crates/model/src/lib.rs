@@ -51,7 +51,7 @@ pub use cluster::{Claim, ClusterNetwork, ClusterView, Lease, Observed, Roots};
 pub use desired::{Desired, Exact};
 pub use differences::{apply_differences, differences};
 pub use dns_counts::DnsCounts;
-pub use docker_service::{DockerState, FoundBy};
+pub use docker_service::{Aliases, DockerState, FoundBy};
 pub use edge::{DirectPath, Forwarded, HostPort, PortPath};
 pub use endpoint::{Attachment, NamespaceId};
 pub use flow_timeouts::FlowTimeouts;

@@ -11,11 +11,11 @@ pub(crate) mod joining;
 pub(crate) mod records;
 mod standing;
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{collections::BTreeMap, net::IpAddr, time::Instant};
 
-use overlay_api::types::DnsRules;
+use overlay_api::{ApiError, types::DnsRules};
 use overlay_config::Settings;
-use overlay_docker::engine::ContainerId;
+use overlay_docker::engine::{ContainerId, EngineNetwork};
 use overlay_files::FileError;
 use parking_lot::Mutex;
 
@@ -63,4 +63,19 @@ impl Docker {
             findings: Findings::default(),
         })
     }
+}
+
+/// Why an address cannot be a fixed virtual IP.
+pub(crate) fn assignable_vip(address: IpAddr, network: &EngineNetwork) -> ApiError {
+    let name = &network.name;
+    let help = match network.ranges.iter().find(|it| it.contains(&address)) {
+        Some(range) => format!("choose an address of its subnet outside {range}"),
+        None => format!(
+            "create {name} with --ip-range, and choose an address of its subnet outside that range"
+        ),
+    };
+    ApiError::conflict(format!(
+        "Docker may assign {address} to another service or a task in network {name}"
+    ))
+    .with_help(help)
 }

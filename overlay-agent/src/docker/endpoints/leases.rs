@@ -1,13 +1,14 @@
 //! In Docker's swarm, Docker allocates the addresses, and the cluster's leases follow.
 
-use std::{net::IpAddr, pin::pin, time::Duration};
+use std::{net::IpAddr, pin::pin, sync::Arc, time::Duration};
 
+use futures_util::FutureExt as _;
 use overlay_api::{
     ApiError, ErrorKind, refusals,
     types::{AttachRequest, NodeState},
 };
 use overlay_cluster::manager::ManagerRequest;
-use overlay_model::{ClusterView, NodeId, OverlayAddress};
+use overlay_model::{ClusterService, ClusterView, NodeId, OverlayAddress};
 use tokio::time::timeout;
 
 use crate::{
@@ -26,6 +27,9 @@ const CONTESTED_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long it waits at most for the lease that a silent node holds, while that still claims the address.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long it waits for a service to lose its fixed virtual IP. The managers look at Docker's tasks every 5 s.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Attaches an endpoint with the addresses that Docker has allocated, also while no manager grants their leases. Fails
 /// if an endpoint on another node has one of them.
@@ -56,6 +60,10 @@ async fn reserve(
     address: IpAddr,
 ) -> Result<Option<AttachPermit>, ApiError> {
     let access = agent.access().ok();
+    if let Some(mut views) = access.as_ref().map(|it| it.view.clone()) {
+        let is_free = views.wait_for(|view| !is_fixed_vip(view, network, address));
+        drop(timeout(RELEASE_TIMEOUT, is_free.map(drop)).await);
+    }
     // A view from after a refusal might show a lease half moved.
     let held = (access.as_ref()).and_then(|it| holder(&it.view.borrow(), network, address));
     let is_contested =
@@ -83,6 +91,17 @@ async fn reserve(
     }
     let unleased = agent.reserve_address(network, AddressRequest::Unleased(address));
     Ok(unleased.await?.1)
+}
+
+fn is_fixed_vip(view: &ClusterView, network: &str, address: IpAddr) -> bool {
+    let dockers = view
+        .network(network)
+        .filter(|it| it.docker_network().is_some());
+    let is_there = |it: &&Arc<ClusterService>| {
+        dockers.is_some_and(|known| it.networks.contains_key(&known.network.vni))
+    };
+    let mut services = view.services.values().filter(is_there);
+    services.any(|it| it.fixed_vips().contains(&address))
 }
 
 /// Whether the node that has leased an address no longer uses it. One that does not answer cannot say so: then the leader

@@ -47,7 +47,7 @@ use self::{
     refusals::Refusals,
 };
 use super::{
-    claims::{claims, unannounced_aliases},
+    claims::claims,
     handle::{Admission, AttachPermit},
     health::Checks,
     tasks::Tasks,
@@ -359,9 +359,6 @@ impl<L: Leases> Controller<L> {
                 self.batch.lost.push((place, reason));
             }
             SwarmEvent::Attached(attachment) => {
-                if let Some(warning) = unannounced_aliases(&attachment) {
-                    warn!("{warning}");
-                }
                 self.recover_leases_of(&attachment);
                 self.endpoints.insert(attachment);
             }

@@ -57,6 +57,8 @@ pub(super) enum Kind {
     Ptr,
     /// Ports of a service.
     Srv,
+    /// Mail exchangers. A name here has none, so that mail goes to its address.
+    Mx,
     /// Any other type: no name here has such records.
     Other,
 }
@@ -68,6 +70,8 @@ pub(super) enum Resolution {
     Local(Answer),
     /// The name is not in the zone; other resolvers may know it.
     Forward,
+    /// The name is in the zone, but may also be a domain with records of this type.
+    Domain,
     /// The name is not in the zone, and the client's networks have no external access. Only the resolver in its own
     /// namespace may know it.
     Refused,
@@ -90,7 +94,7 @@ impl Answer {
             Kind::A => address.is_ipv4(),
             Kind::Aaaa => address.is_ipv6(),
             Kind::Any => true,
-            Kind::Ptr | Kind::Srv | Kind::Other => false,
+            Kind::Mx | Kind::Ptr | Kind::Srv | Kind::Other => false,
         };
         let wanted = addresses.into_iter().filter(is_wanted);
         Self {
@@ -130,6 +134,13 @@ pub(super) fn lookup(
         None => visible.forward(name, kind, reachable),
     };
     match known {
+        Some(answer)
+            if answer.records.is_empty()
+                && matches!(kind, Kind::Ptr | Kind::Srv | Kind::Other)
+                && visible.may_be_domain(name) =>
+        {
+            Resolution::Domain
+        }
         Some(answer) => Resolution::Local(answer),
         None if visible.has_external_access() => Resolution::Forward,
         None => Resolution::Refused,
@@ -171,7 +182,7 @@ pub(super) fn live_service(zone: &Zone, client: &DnsClient, name: &str) -> Optio
     let mut networks = client.networks.iter().filter_map(|vni| zone.names(*vni));
     let names = networks.find(|names| names.addresses(name).is_some())?;
     let mut targets = names.targets(name).into_iter();
-    let live = targets.find(|it| it.tasks.is_none() && !names.tasks_of(it.service).is_empty())?;
+    let live = targets.find(|it| it.tasks.is_none() && names.has_live_task(it.service))?;
     Some(Arc::clone(&live.service.name))
 }
 
@@ -211,32 +222,48 @@ impl<'a> VisibleNetworks<'a> {
         facts.any(|facts| !facts.is_internal)
     }
 
+    /// Whether somebody has chosen a name with a dot, and the client may ask outside for it. Names that follow from a service or a
+    /// network must not leak.
+    fn may_be_domain(&self, name: &str) -> bool {
+        let networks = || self.networks.iter().map(|(_, names)| *names);
+        let is_qualified = name
+            .match_indices('.')
+            .any(|(at, _)| networks().any(|it| it.is_called(&name[at + 1..])));
+        name.contains('.')
+            && !is_qualified
+            && self.has_external_access()
+            && networks().any(|names| names.is_chosen(name))
+    }
+
     fn forward(&self, name: &str, kind: Kind, reachable: Reachable<'_>) -> Option<Answer> {
         if kind == Kind::Srv
             && let Some(answer) = self.first(name, |_, names, name| ports(names, name))
         {
             return Some(answer);
         }
-        let all = self.first(name, |_, names, name| names.addresses_for(self.own, name))?;
+        let all = self.first(name, |_, names, name| {
+            Some((names, name, names.addresses_for(self.own, name)?))
+        });
+        let (names, short, all) = all?;
         let allowed = |vni, names: &NetworkNames, name: &str| {
             let mut addresses = names.addresses_for(self.own, name)?;
             reachable(vni, &mut addresses);
-            (!addresses.is_empty()).then_some(addresses)
+            (!addresses.is_empty()).then(|| names.without_stopping(name, addresses))
         };
         let has_choice = !all.is_empty() && all.len() + self.networks.len() > 2;
         // A refused connection says more than an unknown name.
         let addresses = has_choice
             .then(|| self.first(name, allowed))
             .flatten()
-            .unwrap_or(all);
+            .unwrap_or_else(|| names.without_stopping(short, all));
         Some(Answer::of(addresses, kind))
     }
 
     /// Asks each network for the name in search order; returns the first result.
-    fn first<T>(
+    fn first<'n, T>(
         &self,
-        name: &str,
-        ask: impl Fn(Vni, &'a NetworkNames, &str) -> Option<T>,
+        name: &'n str,
+        ask: impl Fn(Vni, &'a NetworkNames, &'n str) -> Option<T>,
     ) -> Option<T> {
         let mut whole = self.networks.iter();
         if let Some(found) = whole.find_map(|(vni, names)| ask(*vni, names, name)) {
@@ -252,14 +279,10 @@ impl<'a> VisibleNetworks<'a> {
         })
     }
 
+    /// A virtual IP has no name, as with Docker. Clients would take it for the canonical one, and Java refuses `stack_db` in a URL.
     fn reverse(&self, address: IpAddr, kind: Kind) -> Option<Answer> {
-        let holders = self.networks.iter().filter_map(|(_, names)| {
-            let endpoint = names.endpoint(address).map(|it| name_of(names, it));
-            endpoint.or_else(|| {
-                let service = names.service_at(address)?;
-                qualified(&service.name, names)
-            })
-        });
+        let networks = self.networks.iter();
+        let holders = networks.filter_map(|(_, it)| Some(name_of(it, it.endpoint(address)?)));
         let mut pointers: Vec<String> = holders.collect();
         let is_ours =
             !pointers.is_empty() || self.networks.iter().any(|(_, names)| names.covers(address));
@@ -292,7 +315,7 @@ fn ports(names: &NetworkNames, name: &str) -> Option<Answer> {
         let ports = target.service.ports(only);
         let ports: Vec<u16> = ports.iter().map(|(_, port)| *port).collect();
         answer.exists |= !ports.is_empty();
-        for (host, addresses) in hosts(names, target) {
+        for (host, addresses) in hosts(names, &target) {
             let records = ports.iter().map(|port| Record::Service {
                 port: *port,
                 host: host.clone(),
@@ -310,8 +333,8 @@ fn ports(names: &NetworkNames, name: &str) -> Option<Answer> {
 }
 
 /// The hosts behind a target, each with its addresses.
-fn hosts(names: &NetworkNames, target: Target<'_>) -> Vec<(String, Vec<IpAddr>)> {
-    let Some(tasks) = target.tasks else {
+fn hosts(names: &NetworkNames, target: &Target<'_>) -> Vec<(String, Vec<IpAddr>)> {
+    let Some(tasks) = target.tasks.as_deref() else {
         let host = qualified(&target.service.name, names);
         let host = host.map(|host| (host, target.addresses().to_vec()));
         return host.into_iter().collect();

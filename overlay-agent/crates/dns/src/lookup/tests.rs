@@ -2,7 +2,9 @@ use overlay_model::{ClusterService, TaskState};
 use proptest::prelude::*;
 
 use super::{
-    super::testing::{BLUE, INGRESS, RED, VAULT, claim, ip, on, put, service, task, view, zone},
+    super::testing::{
+        BLUE, INGRESS, RED, VAULT, claim, ip, on, put, service, task, view, vni, zone,
+    },
     *,
 };
 
@@ -16,6 +18,7 @@ fn line(resolution: &Resolution) -> String {
     let answer = match resolution {
         Resolution::Local(answer) if !answer.exists => return "no such name".to_owned(),
         Resolution::Local(answer) => answer,
+        Resolution::Domain => return "domain".to_owned(),
         Resolution::Forward => return "forward".to_owned(),
         Resolution::Refused => return "refused".to_owned(),
     };
@@ -103,7 +106,7 @@ fn addresses_have_names_on_the_networks_that_the_client_is_on() {
         (&[RED, BLUE], "10.1.0.2", "secret.red Box.blue"),
         (&[BLUE], "fd00:1::2", "Box.blue"),
         (&[RED], "fd00:1::2", "forward"),
-        (&[BLUE], "10.1.0.100", "Web.blue"),
+        (&[BLUE], "10.1.0.100", "no such name"),
         // Two endpoints are called twin, so each goes by its identifier.
         (&[BLUE], "10.1.0.3", "7477696e0000.blue"),
         (&[BLUE], "10.1.0.4", "eeeeeeeeeeee.blue"),
@@ -121,6 +124,119 @@ fn addresses_have_names_on_the_networks_that_the_client_is_on() {
     }
     let name = reverse::name(ip("10.1.0.2"));
     assert_eq!(resolve(&[BLUE], &name, Kind::A), "");
+}
+
+/// A service of Docker's on `blue`, with these aliases and further labels.
+fn dockers(number: u8, vips: &[&str], aliases: &str, labels: &[(&str, &str)]) -> ClusterService {
+    let mut service = service(number.into(), &format!("s{number}"), &[(BLUE, vips)]);
+    let aliases = format!("{BLUE}={aliases}");
+    let own = [
+        (ClusterService::OF_DOCKER, "id"),
+        (ClusterService::ALIASES, &aliases),
+    ];
+    let labels = own.iter().chain(labels);
+    service.labels = labels
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect();
+    service
+}
+
+/// Each task is the number of its service, its identifier, the last byte of its address, and its state.
+fn zone_of(services: Vec<ClusterService>, tasks: &[(u8, &str, u8, TaskState)]) -> Zone {
+    let mut zone = Zone::default();
+    zone.set_view(&view(services));
+    for (service, id, host, state) in tasks {
+        let own = claim(
+            BLUE,
+            &format!("s{service}.1.{id}"),
+            &format!("10.1.0.{host}"),
+        );
+        put(&mut zone, &task(own, (*service).into(), *state));
+    }
+    zone
+}
+
+#[test]
+fn an_alias_that_is_a_domain_keeps_its_other_records_and_no_internal_name_leaks() {
+    let services = vec![dockers(1, &["10.1.0.100"], "example.com www", &[])];
+    let mut zone = zone_of(services, &[(1, "a", 2, TaskState::Running)]);
+    put(&mut zone, &claim(BLUE, "site.example", "10.1.0.3"));
+    put(&mut zone, &claim(VAULT, "safe.example", "10.3.0.3"));
+
+    for (network, name, kind, expected) in [
+        (BLUE, "example.com", Kind::Other, "domain"),
+        (BLUE, "site.example", Kind::Srv, "domain"),
+        (BLUE, "example.com", Kind::A, "10.1.0.100"),
+        (BLUE, "example.com", Kind::Aaaa, ""),
+        (BLUE, "example.com", Kind::Mx, ""),
+        (BLUE, "www", Kind::Other, ""),
+        (BLUE, "www.blue", Kind::Other, ""),
+        (BLUE, "example.com.blue", Kind::Other, ""),
+        (BLUE, "tasks.example.com", Kind::Other, ""),
+        (BLUE, "s1.1.a", Kind::Other, ""),
+        (VAULT, "safe.example", Kind::Other, ""),
+    ] {
+        let found = line(&lookup(&zone, &on(&[network]), name, kind));
+        assert_eq!(found, expected, "{name} {kind:?}");
+    }
+}
+
+#[test]
+fn a_shared_alias_only_leads_to_a_stopping_service_if_no_other_runs_that_the_client_may_reach() {
+    let [stopping, running] = [TaskState::Draining, TaskState::Running];
+    for (vips, own, other) in [
+        (
+            [&["10.1.0.100"][..], &["10.1.0.200"]],
+            "10.1.0.100",
+            "10.1.0.200",
+        ),
+        ([&[], &[]], "10.1.0.1", "10.1.0.2"),
+    ] {
+        let services = || {
+            vec![
+                dockers(1, vips[0], "api", &[]),
+                dockers(2, vips[1], "api", &[]),
+            ]
+        };
+        let zone = |state| zone_of(services(), &[(1, "a", 1, stopping), (2, "b", 2, state)]);
+        let find = |state, name| line(&lookup(&zone(state), &on(&[BLUE]), name, Kind::A));
+
+        assert_eq!(find(running, "api"), other);
+        assert_eq!(find(running, "tasks.api"), "10.1.0.2");
+        assert_eq!(find(running, "s1"), own);
+        assert_eq!(find(stopping, "api"), format!("{own} {other}"));
+        let only_own = |_, all: &mut Vec<IpAddr>| all.retain(|it| *it == ip(own));
+        let found = super::lookup(&zone(running), &on(&[BLUE]), &only_own, "api", Kind::A);
+        assert_eq!(line(&found), own);
+    }
+}
+
+#[test]
+fn an_alias_exists_where_a_live_task_has_it() {
+    let former = [(vni(BLUE), vec!["old".to_owned(), "both".to_owned()])].into();
+    let label = ClusterService::task_aliases_label([("a", former)].into_iter());
+    let labels = [(ClusterService::TASK_ALIASES, label.as_str())];
+    let find = |vips, state| {
+        let tasks = [(1, "a", 1, TaskState::Running), (1, "b", 2, state)];
+        let zone = zone_of(vec![dockers(1, vips, "new both", &labels)], &tasks);
+        ["old", "new", "both", "tasks.old"]
+            .map(|it| line(&lookup(&zone, &on(&[BLUE]), it, Kind::A)))
+    };
+    let (old, new, vip) = ("10.1.0.1", "10.1.0.2", "10.1.0.100");
+
+    assert_eq!(find(&[], TaskState::Starting), [old, "forward", old, old]);
+    assert_eq!(
+        find(&[], TaskState::Running),
+        [old, new, "10.1.0.1 10.1.0.2", old]
+    );
+    assert_eq!(
+        find(&["10.1.0.100"], TaskState::Starting),
+        [vip, "forward", vip, old]
+    );
+    assert_eq!(
+        find(&["10.1.0.100"], TaskState::Running),
+        [vip, vip, vip, old]
+    );
 }
 
 #[test]

@@ -101,10 +101,11 @@ fn parse_query(message: &[u8], id: u16) -> Result<ParsedQuery, Reply> {
 }
 
 fn kind(requested: RecordType) -> Kind {
-    const KINDS: [(RecordType, Kind); 5] = [
+    const KINDS: [(RecordType, Kind); 6] = [
         (RecordType::A, Kind::A),
         (RecordType::AAAA, Kind::Aaaa),
         (RecordType::ANY, Kind::Any),
+        (RecordType::MX, Kind::Mx),
         (RecordType::PTR, Kind::Ptr),
         (RecordType::SRV, Kind::Srv),
     ];

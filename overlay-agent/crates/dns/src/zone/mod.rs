@@ -83,6 +83,8 @@ pub(crate) struct Service {
     pub(crate) name: Arc<str>,
     /// Its name and its aliases there: lower case, each once.
     keys: BTreeSet<Arc<str>>,
+    /// Those of them that only some of its tasks have, because an update changes them.
+    changing: BTreeMap<Arc<str>, Holders>,
     docker: DockerState,
     mode: EndpointMode,
     /// Its virtual addresses there.
@@ -91,18 +93,52 @@ pub(crate) struct Service {
     ports: Vec<(Protocol, RangeInclusive<u16>)>,
 }
 
+/// Which tasks have an alias.
+#[derive(Clone, Debug, Eq, PartialEq)]
+struct Holders {
+    /// Whether the service has it now, and so its new tasks do.
+    is_current: bool,
+    /// The tasks for which the opposite holds, by Docker's identifiers.
+    exceptions: BTreeSet<String>,
+}
+
+impl Holders {
+    fn contain(&self, endpoint: &Endpoint) -> bool {
+        let task = ClusterService::task_of(&endpoint.name);
+        self.is_current != task.is_some_and(|task| self.exceptions.contains(task))
+    }
+}
+
 /// The longest range of ports of which an answer names all.
 const MAX_LISTED: u16 = 64;
 
 impl Service {
     fn new(service: &ClusterService, vni: Vni, vips: &[IpAddr]) -> Self {
         let docker = service.docker();
-        let names = docker.aliases(vni).chain([service.name.as_str()]);
+        let keys_with = |aliases: Vec<&str>| -> BTreeSet<Arc<str>> {
+            let names = aliases.into_iter().chain([service.name.as_str()]);
+            names.map(|name| name.to_ascii_lowercase().into()).collect()
+        };
+        let mut keys = keys_with(docker.aliases(vni).collect());
+        let mut changing = BTreeMap::new();
+        for (tasks, aliases) in &docker.task_aliases {
+            let aliases = aliases.get(&vni).into_iter().flatten();
+            let theirs = keys_with(aliases.map(String::as_str).collect());
+            for key in keys.symmetric_difference(&theirs) {
+                let holders = changing.entry(Arc::clone(key)).or_insert_with(|| Holders {
+                    is_current: keys.contains(key),
+                    exceptions: BTreeSet::new(),
+                });
+                holders.exceptions.extend(tasks.iter().cloned());
+            }
+        }
+        keys.extend(changing.keys().cloned());
         let published = service.ports.iter();
         Self {
             id: service.id,
             name: service.name.as_str().into(),
-            keys: names.map(|name| name.to_ascii_lowercase().into()).collect(),
+            keys,
+            changing,
             docker,
             mode: service.mode,
             vips: vips.to_vec(),

@@ -1,12 +1,12 @@
 //! The names of one network.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{borrow::Cow, net::IpAddr, sync::Arc};
 
 use ipnet::IpNet;
 use overlay_model::{ClusterNetwork, EndpointMode, FoundBy, ServiceId, TaskState};
 use serde::{Deserialize, Serialize};
 
-use super::{Endpoint, Service, Sharded};
+use super::{Endpoint, Holders, Service, Sharded};
 
 /// Prefix for the tasks of a service, whatever its endpoint mode; as with Docker.
 const TASKS: &str = "tasks.";
@@ -71,17 +71,17 @@ pub(crate) struct NetworkNames {
 }
 
 /// A service, as a whole or as its tasks.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Target<'a> {
     pub(crate) service: &'a Service,
     /// `None`: the service as a whole, at its virtual addresses.
-    pub(crate) tasks: Option<&'a [IpAddr]>,
+    pub(crate) tasks: Option<Cow<'a, [IpAddr]>>,
 }
 
-impl<'a> Target<'a> {
+impl Target<'_> {
     /// The addresses to answer with.
-    pub(crate) fn addresses(self) -> &'a [IpAddr] {
-        self.tasks.unwrap_or(&self.service.vips)
+    pub(crate) fn addresses(&self) -> &[IpAddr] {
+        self.tasks.as_deref().unwrap_or(&self.service.vips)
     }
 }
 
@@ -259,39 +259,78 @@ impl NetworkNames {
 
     /// The services that a lower-case name stands for.
     pub(crate) fn targets(&self, name: &str) -> Vec<Target<'_>> {
-        let by_name = self.services.get(name).into_iter().flatten();
-        let mut targets: Vec<Target<'_>> = by_name
-            .map(|service| Target {
-                service,
-                tasks: match service.mode {
-                    EndpointMode::Vip => None,
-                    EndpointMode::Dnsrr => Some(self.tasks_of(service)),
-                },
-            })
-            .collect();
-        let of_tasks = name.strip_prefix(TASKS);
-        let services = of_tasks.and_then(|name| self.services.get(name));
-        targets.extend(services.into_iter().flatten().map(|service| Target {
-            service,
-            tasks: Some(self.tasks_of(service)),
-        }));
-        targets.retain(|it| !it.service.needs_task() || !self.tasks_of(it.service).is_empty());
+        let mut targets = Vec::new();
+        for (key, is_for_tasks) in [(Some(name), false), (name.strip_prefix(TASKS), true)] {
+            let Some(key) = key else { continue };
+            for service in self.services.get(key).into_iter().flatten() {
+                let holders = service.changing.get(key);
+                let tasks = self.live_tasks(service, holders);
+                if !tasks.is_empty() || !service.needs_task() && holders.is_none() {
+                    let has_tasks = is_for_tasks || service.mode == EndpointMode::Dnsrr;
+                    let tasks = has_tasks.then_some(tasks);
+                    targets.push(Target { service, tasks });
+                }
+            }
+        }
         targets
     }
 
-    /// The live tasks: those that get new traffic.
-    pub(crate) fn tasks_of(&self, service: &Service) -> &[IpAddr] {
-        let running = self.tasks.get(&(service.id, TaskState::Running));
-        let tasks =
-            if service
-                .docker
-                .gets_traffic(TaskState::Draining, running.is_some(), FoundBy::Name)
-            {
-                self.tasks.get(&(service.id, TaskState::Draining))
-            } else {
-                running
-            };
-        tasks.map_or(&[], Vec::as_slice)
+    /// Whether any task of a service gets new traffic.
+    pub(crate) fn has_live_task(&self, service: &Service) -> bool {
+        !self.live_tasks(service, None).is_empty()
+    }
+
+    /// The tasks that get new traffic: among all, or among the holders of an alias.
+    fn live_tasks(&self, service: &Service, holders: Option<&Holders>) -> Cow<'_, [IpAddr]> {
+        let in_state = |state| {
+            let all = self.tasks.get(&(service.id, state));
+            let mut tasks = Cow::Borrowed(all.map_or(&[][..], Vec::as_slice));
+            if let Some(holders) = holders {
+                let has_alias =
+                    |it: &IpAddr| self.endpoint(*it).is_some_and(|it| holders.contain(it));
+                tasks.to_mut().retain(has_alias);
+            }
+            tasks
+        };
+        let (running, docker) = (in_state(TaskState::Running), &service.docker);
+        if docker.gets_traffic(TaskState::Draining, !running.is_empty(), FoundBy::Name) {
+            in_state(TaskState::Draining)
+        } else {
+            running
+        }
+    }
+
+    /// Removes from the addresses of a name its stopping tasks, and its services without a running task, if it has another owner
+    /// that runs.
+    pub(crate) fn without_stopping(&self, name: &str, mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+        let services = self.services.get(name.strip_prefix(TASKS).unwrap_or(name));
+        if services.map_or(0, Vec::len) + self.names.get(name).map_or(0, Vec::len) < 2 {
+            return addresses;
+        }
+        let state = |address: &IpAddr| match self.service_at(*address) {
+            Some(service) if self.tasks.get(&(service.id, TaskState::Running)).is_none() => {
+                TaskState::Draining
+            }
+            Some(_) => TaskState::Running,
+            None => (self.endpoint(*address).and_then(|it| it.task))
+                .map_or(TaskState::Running, |task| task.state),
+        };
+        // One family must not lose its only addresses to the other.
+        for is_ipv4 in [true, false] {
+            let has = |it: &IpAddr, wanted| it.is_ipv4() == is_ipv4 && state(it) == wanted;
+            if addresses.iter().any(|it| has(it, TaskState::Running)) {
+                addresses.retain(|it| !has(it, TaskState::Draining));
+            }
+        }
+        addresses
+    }
+
+    /// Whether a lower-case name is that of a container or an alias, and not made for a task.
+    pub(crate) fn is_chosen(&self, name: &str) -> bool {
+        let holders = self.names.get(name).into_iter().flatten();
+        let mut holders = holders.filter_map(|address| self.endpoint(*address));
+        self.services.get(name).is_some()
+            || holders.any(|it| it.task.is_none() || !it.name.eq_ignore_ascii_case(name))
     }
 
     pub(crate) fn endpoint(&self, address: IpAddr) -> Option<&Endpoint> {

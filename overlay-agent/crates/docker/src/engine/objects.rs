@@ -199,10 +199,24 @@ pub struct EngineTask {
     /// Whether Docker has yet to allocate its addresses.
     pub is_new: bool,
     pub networks: Vec<String>,
+    /// Its aliases by Docker's identifier of the network: those that its service had when it was created. Empty for a service that
+    /// an old client has made.
+    pub aliases: BTreeMap<String, Vec<String>>,
     /// Its addresses on all of them.
     pub addresses: Vec<IpAddr>,
     /// Why it has failed, or cannot be scheduled. Only its node and the managers can set that.
     pub error: String,
+}
+
+impl EngineNetwork {
+    /// Whether Docker may give an address to a task or a service.
+    pub fn may_assign(&self, address: IpAddr) -> bool {
+        let mut subnets = self.subnets.iter().map(|(subnet, _)| subnet);
+        subnets.any(|subnet| {
+            let range = self.ranges.iter().find(|range| subnet.contains(*range));
+            range.unwrap_or(subnet).contains(&address)
+        })
+    }
 }
 
 /// This host in Docker's swarm.

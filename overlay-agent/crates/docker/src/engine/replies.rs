@@ -459,9 +459,11 @@ objects! {
         "ServiceID" => service: String,
         "NodeID" => node: String,
         created_at: String,
+        spec: TaskSpec,
         status: TaskStatus,
         networks_attachments: Vec<NetworkAttachment>,
     }
+    TaskSpec { networks: Vec<NetworkTarget> }
     TaskStatus { state: String, err: String }
     NetworkAttachment { network: Reference, addresses: Vec<String> }
     Reference { "ID" => id: String }
@@ -475,8 +477,10 @@ pub(super) fn task(found: TaskReply) -> EngineTask {
     let addresses = addresses.filter_map(|it| Some(it.parse::<IpNet>().ok()?.addr()));
     let addresses = addresses.collect();
     let networks = found.networks_attachments.into_iter();
+    let aliases = found.spec.networks.into_iter();
     EngineTask {
         addresses,
+        aliases: aliases.map(|one| (one.target, one.aliases)).collect(),
         id: found.id,
         service: found.service,
         created_ns: time_ns(&found.created_at),

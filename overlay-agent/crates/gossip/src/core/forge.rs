@@ -80,7 +80,7 @@ impl Fields {
         let writer = match kind {
             Kind::Membership => return self.packets(),
             Kind::News | Kind::Answer | Kind::Spans => {
-                let value = value::written(&self.claim).expect("a short claim");
+                let (_, value) = value::rows(&self.claim).expect("a short claim").remove(0);
                 let row = WireRow {
                     key: Key::Address(self.claim.address),
                     seq: 1,

@@ -53,9 +53,9 @@ impl Gossip {
         let mut errors = Vec::new();
         let mut own = BTreeMap::new();
         for claim in claims {
-            match value::written(&claim) {
-                Ok(value) => {
-                    own.insert((claim.vni, claim.address), (claim, value));
+            match value::rows(&claim) {
+                Ok(rows) => {
+                    own.insert((claim.vni, claim.address), (claim, rows));
                 }
                 Err(error) => errors.push(error),
             }
@@ -278,12 +278,12 @@ impl Gossip {
         now: Duration,
         effects: &mut Vec<Effect>,
     ) -> Result<(), ClaimError> {
-        let value = value::written(claim)?;
+        let rows = value::rows(claim)?;
         if let Some((_, winner, _)) = self.table.beating(claim.vni, claim.address, claim.index) {
             return Err(ClaimError::Taken { winner });
         }
         self.attend(claim.vni, now, effects);
-        self.table.claim(claim, &value, now);
+        self.table.claim(claim, &rows, now);
         self.note_own(Topic::Network(claim.vni), effects);
         self.report_changes(now, effects);
         Ok(())

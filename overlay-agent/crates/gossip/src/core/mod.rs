@@ -46,7 +46,6 @@ pub use exchange::Exchange;
 pub use gossip::Gossip;
 pub use settings::{Pace, Settings};
 pub use timer::Timer;
-pub use value::announced_aliases;
 pub use wire::Kind;
 
 /// Largest frame of an exchange, bytes before encryption.

@@ -1,10 +1,12 @@
 //! The compact form of what a claim holds besides its address.
 
-use std::net::IpAddr;
+use std::{
+    iter::{self, Peekable},
+    net::{IpAddr, Ipv6Addr},
+};
 
 use overlay_model::{
-    Attachment, Claim, ClusterView, MacAddress, ServiceId, TaskClaim, TaskState, Vni,
-    policy::Origin,
+    Claim, ClusterView, MacAddress, ServiceId, TaskClaim, TaskState, Vni, policy::Origin,
 };
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +14,14 @@ use super::{ClaimError, wire};
 
 /// Begins an alias that stands for the [`Origin`]. A [`Value`] with a further field would not be read by nodes that lack it.
 const ORIGIN: char = ' ';
+
+/// The longest name in DNS, bytes.
+const LONGEST_NAME: usize = 253;
+
+/// The first 16 bits of [`further_addresses`].
+const FURTHER: u16 = 0x100;
+
+pub(super) type Rows = Vec<(IpAddr, Box<[u8]>)>;
 
 fn origin_alias(origin: &Origin) -> Option<String> {
     match origin {
@@ -69,6 +79,24 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// Encodes it with as many of `aliases` as fit, before those that it has.
+    fn filled(mut self, aliases: &mut Peekable<impl Iterator<Item = &'a str>>) -> Box<[u8]> {
+        // The number of aliases may take a second byte.
+        let mut length = wire::encoded(&self).len() + 1;
+        let mut fits = |alias: &&str| {
+            length += wire::encoded(alias).len();
+            length <= wire::VALUE
+        };
+        let fitting = iter::from_fn(|| aliases.next_if(&mut fits));
+        self.aliases = fitting.chain(self.aliases).collect();
+        wire::encoded(&self).into()
+    }
+
+    /// For a further row, the address whose claim it continues, and its aliases.
+    pub(super) fn continuation(self) -> Option<(IpAddr, Vec<&'a str>)> {
+        Some((self.name.parse().ok()?, self.aliases))
+    }
+
     /// Whether Docker's managers have decided to end its task.
     pub(super) fn is_ending(&self, view: &ClusterView) -> bool {
         let id = self
@@ -111,52 +139,62 @@ impl<'a> Value<'a> {
     }
 }
 
-/// The value of a claim.
-pub(super) fn written(claim: &Claim) -> Result<Box<[u8]>, ClaimError> {
-    let digits = bytes_of(&claim.endpoint);
-    let origin = origin_alias(&claim.origin);
-    // A container must not pose as a member of a project.
-    let aliases = claim.aliases.iter().filter(|it| !it.starts_with(ORIGIN));
-    let bytes = wire::encoded(&Value {
+/// The rows of a claim, each with its address and value. The last one is that of the claim's own address. Aliases that do not fit
+/// there are in the [further rows](further_addresses) before it.
+pub(super) fn rows(claim: &Claim) -> Result<Rows, ClaimError> {
+    let (digits, origin) = (bytes_of(&claim.endpoint), origin_alias(&claim.origin));
+    // A container must not pose as a member of a project, and no query can ask for a longer name.
+    let aliases = claim.aliases.iter().map(String::as_str);
+    let aliases = aliases.filter(|it| !it.starts_with(ORIGIN) && it.len() <= LONGEST_NAME);
+    let mut aliases = aliases.peekable();
+    let own = Value {
         name: &claim.name,
         endpoint: Endpoint::new(&claim.endpoint, digits.as_deref()),
         mac: claim.mac.map(|mac| mac.0),
-        aliases: aliases.chain(&origin).map(String::as_str).collect(),
+        aliases: origin.as_deref().into_iter().collect(),
         task: claim.task.map(|task| (task.service.bits(), task.state)),
-    });
-    if bytes.len() > wire::VALUE {
+    };
+    let own = own.filled(&mut aliases);
+    if own.len() > wire::VALUE {
         return Err(ClaimError::TooLong {
             vni: claim.vni,
-            bytes: bytes.len(),
+            bytes: own.len(),
             limit: wire::VALUE,
         });
     }
-    Ok(bytes.into_boxed_slice())
+    let (mut rows, name) = (Rows::new(), claim.address.to_string());
+    for address in further_addresses(claim.address) {
+        if aliases.peek().is_none() {
+            break;
+        }
+        let further = Value {
+            name: &name,
+            endpoint: Endpoint::Text(""),
+            mac: None,
+            aliases: Vec::new(),
+            task: None,
+        };
+        rows.push((address, further.filled(&mut aliases)));
+    }
+    rows.push((claim.address, own));
+    Ok(rows)
 }
 
-/// How many of an endpoint's aliases fit into its claims: name and aliases may take about 450 bytes together.
-pub fn announced_aliases(endpoint: &Attachment) -> usize {
-    let digits = bytes_of(&endpoint.id);
-    let origin = if endpoint.is_dockers {
-        origin_alias(&endpoint.policy.origin)
-    } else {
-        origin_alias(&Origin::BesideDocker)
+/// The addresses of the rows that continue the claim on an address. They are in the reserved `100::/16`, where nobody has a lease, so
+/// nodes that do not know such rows only pass them on. The value of each has the claim's address as its name.
+pub(super) fn further_addresses(address: IpAddr) -> impl Iterator<Item = IpAddr> {
+    let bits = match address {
+        IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
+        IpAddr::V6(address) => address.to_bits(),
     };
-    let without = wire::encoded(&Value {
-        name: &endpoint.name,
-        endpoint: Endpoint::new(&endpoint.id, digits.as_deref()),
-        mac: Some(endpoint.mac.0),
-        aliases: origin.as_deref().into_iter().collect(),
-        task: Some((u128::MAX, TaskState::Running)),
-    });
-    // The number of aliases may take a second byte.
-    let mut remaining = wire::VALUE.checked_sub(without.len() + 1);
-    let fits = |alias: &&String| {
-        remaining =
-            remaining.and_then(|remaining| remaining.checked_sub(wire::encoded(alias).len()));
-        remaining.is_some()
-    };
-    endpoint.aliases.iter().take_while(fits).count()
+    let folded = (bits ^ bits >> 96 << 64) & u128::MAX >> 32;
+    (1..=u16::MAX).map(move |number| {
+        Ipv6Addr::from_bits(u128::from(FURTHER) << 112 | u128::from(number) << 96 | folded).into()
+    })
+}
+
+pub(super) fn is_further(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V6(address) if address.segments()[0] == FURTHER)
 }
 
 fn bytes_of(digits: &str) -> Option<Vec<u8>> {
@@ -177,6 +215,11 @@ fn bytes_of(digits: &str) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn written(claim: &Claim) -> Result<Box<[u8]>, ClaimError> {
+        let [(_, value)] = rows(claim)?.try_into().unwrap();
+        Ok(value)
+    }
 
     fn claim(name: &str, endpoint: &str) -> Claim {
         Claim {

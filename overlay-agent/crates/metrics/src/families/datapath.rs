@@ -1,6 +1,6 @@
 //! Packets by path, dropped packets, and DNS queries.
 
-use overlay_api::types::{DropCount, Stats, WalkCount};
+use overlay_api::types::{DropCount, NamesStatus, Stats, WalkCount};
 use overlay_model::DnsCounts;
 
 use crate::family::Family;

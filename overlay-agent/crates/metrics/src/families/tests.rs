@@ -8,8 +8,8 @@ use std::{
 use overlay_api::types::{
     AttachKind, AuditSummary, Balancing, CheckVerdict, ClusterStatus, ClusterSummary, ControlCount,
     DropCount, EncryptionStatus, EndpointTraffic, FlowOwner, GossipStatus, MapUse, Mode,
-    NetworkTraffic, NodeState, ServiceTraffic, Stats, Status, TaskTraffic, Traffic, Volume,
-    WalkCount,
+    NamesStatus, NetworkTraffic, NodeState, ServiceTraffic, Stats, Status, TaskTraffic, Traffic,
+    Volume, WalkCount,
 };
 use overlay_model::{Availability, DnsCounts, Encap, NodeId, Role, ServiceId, TaskState, Vni};
 
@@ -58,7 +58,7 @@ fn status() -> Status {
             ..AuditSummary::default()
         },
         missing_features: Vec::new(),
-        names: None,
+        names: Some(NamesStatus::default()),
         encryption: Some(EncryptionStatus {
             generation: Some(2),
             ..EncryptionStatus::default()

@@ -2,6 +2,7 @@
 //! virtual addresses and published ports lead to their tasks on every node.
 
 mod activity;
+mod fixed_vips;
 mod moves;
 mod plan;
 mod rebuilding;
@@ -20,7 +21,7 @@ use std::{
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use overlay_api::{ApiError, ErrorKind};
 use overlay_cluster::state::Change;
-use overlay_docker::engine::{Engine, EngineError};
+use overlay_docker::engine::{Engine, EngineError, EngineTask};
 use overlay_model::{ClusterService, ClusterView, ServiceId, TaskState, chain};
 use tokio::time::Instant;
 use tracing::debug;
@@ -157,6 +158,8 @@ impl<'a> Services<'a> {
             active: BTreeSet::new(),
             ending: Vec::new(),
             running: BTreeMap::new(),
+            aliased: BTreeMap::new(),
+            task_addresses: BTreeSet::new(),
             down: BTreeSet::new(),
             unannounced: BTreeSet::new(),
         };
@@ -220,13 +223,13 @@ impl<'a> Services<'a> {
             .filter(|it| it.is_down)
             .map(|it| it.id)
             .collect();
-        let listing = stream::iter(moving).map(|service| async move {
-            let mut tasks = engine.tasks_of(&service).await?;
-            tasks.retain(|task| task.is_running);
-            Ok::<_, EngineError>((service, tasks))
-        });
-        survey.running = listing.buffer_unordered(MAX_AT_ONCE).try_collect().await?;
+        survey.running = running_tasks(engine, moving).await?;
         survey.forget_lost_tasks();
+        survey.aliased = running_tasks(engine, survey.renamed(view)).await?;
+        if survey.has_endangered_vips(view) {
+            let tasks = engine.wanted_tasks().await?.into_iter();
+            survey.task_addresses = tasks.flat_map(|task| task.addresses).collect();
+        }
         Ok(Some(survey))
     }
 
@@ -302,6 +305,18 @@ impl<'a> Services<'a> {
         problems.extend(repeated.map(|it| it.step.problem(it.error.clone())));
         (problems, interval)
     }
+}
+
+async fn running_tasks(
+    engine: &Engine,
+    services: Vec<String>,
+) -> Result<BTreeMap<String, Vec<EngineTask>>, EngineError> {
+    let listing = stream::iter(services).map(|service| async move {
+        let mut tasks = engine.tasks_of(&service).await?;
+        tasks.retain(|task| task.is_running);
+        Ok((service, tasks))
+    });
+    listing.buffer_unordered(MAX_AT_ONCE).try_collect().await
 }
 
 /// Takes the steps of each service in their order, and those of different services at once: every new view costs each node

@@ -10,8 +10,8 @@ use overlay_cluster::state::{Change, ServiceEdit};
 use overlay_datapath::control::policy::Subject;
 use overlay_docker::engine::{EngineNetwork, EngineService, EngineTask, Listing};
 use overlay_model::{
-    ClusterNetwork, ClusterService, ClusterView, EndpointMode, PortSpec, PublishMode, ServiceId,
-    Vni,
+    Aliases, ClusterNetwork, ClusterService, ClusterView, EndpointMode, PortSpec, PublishMode,
+    ServiceId, Vni,
     policy::{Direction, Rules, STACK},
 };
 
@@ -37,6 +37,10 @@ pub(super) struct Survey {
     pub(super) ending: Vec<EngineTask>,
     /// The running tasks of services that [may be moving](Survey::moving), by service.
     pub(super) running: BTreeMap<String, Vec<EngineTask>>,
+    /// The same for services whose [aliases may be changing](Survey::renamed).
+    pub(super) aliased: BTreeMap<String, Vec<EngineTask>>,
+    /// The addresses that Docker has given to tasks, while it [may assign a fixed virtual IP](Survey::has_endangered_vips).
+    pub(super) task_addresses: BTreeSet<IpAddr>,
     /// The nodes that Docker counts as down, if any service may be moving.
     pub(super) down: BTreeSet<String>,
     /// The services that [have moved](Survey::moved), but of which no node has announced a running task yet.
@@ -94,6 +98,21 @@ impl Survey {
             }
         };
         let services = self.services.objects.iter().filter(may_move);
+        services.map(|service| service.id.clone()).collect()
+    }
+
+    /// The services whose tasks may have other aliases than Docker now wants.
+    pub(super) fn renamed(&self, view: &ClusterView) -> Vec<String> {
+        let may_differ = |service: &&EngineService| {
+            let Some(known) = view.services.get(&service_id(&service.id)) else {
+                return service.is_updating && self.is_ours(service);
+            };
+            let networks = self.resolve(service.networks.keys(), view);
+            let wanted = ClusterService::aliases_label(&by_vni(&service.networks, &networks));
+            known.labels.contains_key(ClusterService::TASK_ALIASES)
+                || known.labels.get(ClusterService::ALIASES) != Some(&wanted)
+        };
+        let services = self.services.objects.iter().filter(may_differ);
         services.map(|service| service.id.clone()).collect()
     }
 
@@ -200,6 +219,7 @@ impl Survey {
             action: "remove it from the cluster".to_owned(),
             change: Change::RemoveService { service: known.id },
         }));
+        self.protect_dockers_addresses(view, &mut plan);
         plan.steps.extend(changes);
         plan
     }
@@ -249,7 +269,11 @@ impl Survey {
             };
             ports.retain(|port| port.mode != PublishMode::Ingress || stays(port));
         }
-        let own = unclaimed_addresses(service, fixed, &mut asked.problems);
+        self.refuse_dockers_addresses(&mut asked, known);
+        // A fixed virtual IP is released first, so that no address has two services.
+        let addresses = service.addresses.values().copied();
+        let own = addresses.filter(|it| fixed.get(it).is_none_or(|other| other.id == id));
+        let own = own.collect();
         let named = asked.problems.iter().cloned();
         problems.extend(named.map(|problem| problem.of_service(&service.name)));
         let mut labels = self.names(service, own, &networks, known);
@@ -278,6 +302,7 @@ impl Survey {
             ClusterService::MOVING,
             ClusterService::YIELDED,
             ClusterService::OWN_PORTS,
+            ClusterService::TASK_ALIASES,
         ];
         let mut removed_labels = BTreeSet::from(optional.map(str::to_owned));
         removed_labels.retain(|label| !labels.contains_key(label));
@@ -333,7 +358,7 @@ impl Survey {
         networks: &BTreeMap<&String, &ClusterNetwork>,
         known: Option<&ClusterService>,
     ) -> BTreeMap<String, String> {
-        let mut aliases: BTreeMap<Vni, Vec<String>> = BTreeMap::new();
+        let mut aliases = Aliases::new();
         for (id, ClusterNetwork { network, .. }) in networks {
             if let Some(wanted) = service.networks.get(*id) {
                 aliases.insert(network.vni, wanted.clone());
@@ -366,7 +391,15 @@ impl Survey {
             ),
             (ClusterService::IDLE, service.is_idle.to_string()),
         ];
-        labels.map(|(name, value)| (name.to_owned(), value)).into()
+        let tasks = self.aliased.get(&service.id).into_iter().flatten();
+        let tasks = tasks.map(|task| (task.id.as_str(), by_vni(&task.aliases, networks)));
+        let differs = |own: &Aliases| own.iter().any(|(vni, own)| aliases.get(vni) != Some(own));
+        let others = ClusterService::task_aliases_label(tasks.filter(|(_, own)| differs(own)));
+        let others = (!others.is_empty()).then_some((ClusterService::TASK_ALIASES, others));
+        let labels = labels.into_iter().chain(others);
+        labels
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect()
     }
 
     /// The label with its ending tasks, if the cluster has not heard of one. Tasks only leave it when the service is at rest:
@@ -394,6 +427,17 @@ impl Survey {
             )
         })
     }
+}
+
+/// Those of the aliases by Docker's identifiers of networks that are on these networks.
+fn by_vni(
+    aliases: &BTreeMap<String, Vec<String>>,
+    networks: &BTreeMap<&String, &ClusterNetwork>,
+) -> Aliases {
+    let on = |(id, aliases): (&String, &Vec<String>)| {
+        Some((networks.get(id)?.network.vni, aliases.clone()))
+    };
+    aliases.iter().filter_map(on).collect()
 }
 
 /// The step that gives a service of the cluster its new rules, and nothing else. They must not wait until Docker has allocated the
@@ -444,29 +488,6 @@ fn fixed_vips(view: &ClusterView) -> FixedVips<'_> {
         );
     }
     fixed
-}
-
-/// The virtual IPs that Docker has given to a service. It does not know fixed ones, whose clients must not reach another
-/// service.
-fn unclaimed_addresses(
-    service: &EngineService,
-    fixed: &FixedVips<'_>,
-    problems: &mut Vec<Problem>,
-) -> BTreeSet<IpAddr> {
-    let mut addresses = BTreeSet::new();
-    for address in service.addresses.values() {
-        match fixed.get(address) {
-            Some(other) if other.id != service_id(&service.id) => problems.push(Problem::new(
-                format!(
-                    "its virtual IP {address} is the fixed one of service {}",
-                    other.name
-                ),
-                "remove the service and deploy it again, so that Docker assigns another address",
-            ).outage()),
-            Some(_) | None => addresses.extend([*address]),
-        }
-    }
-    addresses
 }
 
 /// The ports of the label, and Docker's ports that the label does not name.

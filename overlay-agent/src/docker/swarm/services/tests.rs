@@ -63,6 +63,8 @@ fn survey(services: &[EngineService]) -> Survey {
         active: BTreeSet::new(),
         ending: Vec::new(),
         running: BTreeMap::new(),
+        aliased: BTreeMap::new(),
+        task_addresses: BTreeSet::new(),
         down: BTreeSet::new(),
         unannounced: BTreeSet::new(),
     }
@@ -163,30 +165,117 @@ fn a_service_comes_changes_and_goes_with_dockers() {
     assert_eq!(settle(&survey(&[web(3, "", &[])]), &mut view), None);
 }
 
+/// The same where Docker assigns the addresses of `n1` from this range, or from the whole subnet.
+fn survey_with_range(services: &[EngineService], range: Option<&str>) -> Survey {
+    let network = EngineNetwork {
+        id: "n1".to_owned(),
+        name: "net1".to_owned(),
+        subnets: vec![("10.0.1.0/24".parse().unwrap(), None)],
+        ranges: range.iter().map(|it| it.parse().unwrap()).collect(),
+        ..EngineNetwork::default()
+    };
+    Survey {
+        listed: Arc::new([(network.id.clone(), network)].into()),
+        ..survey(services)
+    }
+}
+
 #[test]
-fn a_fixed_virtual_ip_stays_with_its_service_when_docker_assigns_it() {
+fn a_fixed_virtual_ip_must_be_outside_dockers_range() {
     let mut view = empty();
-    let fixed = web(1, "", &[("overlay.vip", "10.0.1.9")]);
-    settle(&survey(std::slice::from_ref(&fixed)), &mut view);
+    for (address, range, fixed, help) in [
+        ("10.0.1.9", None, "", "create net1 with --ip-range"),
+        ("10.0.1.200", Some("10.0.1.0/25"), "10.0.1.200", ""),
+        (
+            "10.0.1.9",
+            Some("10.0.1.0/25"),
+            "10.0.1.200",
+            "outside 10.0.1.0/25",
+        ),
+    ] {
+        let survey = survey_with_range(&[web(1, "", &[("overlay.vip", address)])], range);
+
+        let known = settle(&survey, &mut view).unwrap();
+
+        assert_eq!(known.options.get("vip").map_or("", String::as_str), fixed);
+        let problems = survey.plan(&view).problems;
+        assert_eq!(problems.len(), usize::from(!help.is_empty()));
+        assert!(
+            problems.iter().all(|it| it.remedy.contains(help)),
+            "{problems:?}"
+        );
+    }
+}
+
+#[test]
+fn an_earlier_fixed_virtual_ip_stays_until_docker_gives_it_to_a_service_or_a_task() {
+    let (fixed, address) = (
+        web(1, "", &[("overlay.vip", "10.0.1.9")]),
+        [10, 0, 1, 9].into(),
+    );
     let later = EngineService {
         id: "kazkdyiuet39ewzas9k94au7c".to_owned(),
         name: "stack_db".to_owned(),
-        addresses: [("n1".to_owned(), [10, 0, 1, 9].into())].into(),
-        ..web(1, "8080:80", &[])
+        addresses: [("n1".to_owned(), address)].into(),
+        ..web(1, "", &[])
     };
-    let survey = survey(&[fixed, later]);
-
-    settle(&survey, &mut view);
-
-    let later = view.service("stack_db").unwrap();
-    assert_eq!(later.labels[ClusterService::ADDRESSES], "");
-    assert_eq!(published(later), [8080]);
-    let problems = survey.plan(&view).problems;
-    assert!(
-        problems[0]
-            .detail
-            .contains("fixed one of service stack_web")
+    let mut before = empty();
+    let alone = std::slice::from_ref(&fixed);
+    settle(&survey(alone), &mut before);
+    let mut with_task = survey_with_range(alone, None);
+    assert_eq!(
+        settle(&with_task, &mut before).unwrap().fixed_vips(),
+        [address]
     );
+    assert!(with_task.has_endangered_vips(&before));
+    assert!(
+        with_task.plan(&before).problems[0]
+            .detail
+            .contains("will lose")
+    );
+    with_task.task_addresses.insert(address);
+
+    for survey in [with_task, survey_with_range(&[fixed.clone(), later], None)] {
+        let mut view = before.clone();
+
+        settle(&survey, &mut view);
+
+        assert!(view.service("stack_web").unwrap().fixed_vips().is_empty());
+        let later = view.service("stack_db");
+        assert!(later.is_none_or(|it| it.labels[ClusterService::ADDRESSES] == "10.0.1.9"));
+        assert!(survey.plan(&view).problems[0].is_outage);
+    }
+}
+
+#[test]
+fn running_tasks_keep_their_aliases_through_an_update() {
+    let (mut view, mut renamed) = (empty(), web(1, "", &[]));
+    let before = survey(std::slice::from_ref(&renamed));
+    settle(&before, &mut view);
+    assert!(before.renamed(&view).is_empty());
+    let with_alias = |id, alias: &str| EngineTask {
+        aliases: [("n1".to_owned(), vec![alias.to_owned()])].into(),
+        ..task(id, &["n1"])
+    };
+    renamed.networks = with_alias("", "www").aliases;
+    let (id, mut survey) = (renamed.id.clone(), survey(&[renamed]));
+
+    for (tasks, label) in [
+        (
+            vec![with_alias("old", "web"), with_alias("new", "www")],
+            Some("old:4097=web"),
+        ),
+        (vec![with_alias("new", "www")], None),
+    ] {
+        assert_eq!(survey.renamed(&view), std::slice::from_ref(&id));
+        survey.aliased.insert(id.clone(), tasks);
+
+        let known = settle(&survey, &mut view).unwrap();
+
+        let found = known.labels.get(ClusterService::TASK_ALIASES);
+        assert_eq!(found.map(String::as_str), label);
+    }
+    assert!(survey.renamed(&view).is_empty());
 }
 
 #[test]

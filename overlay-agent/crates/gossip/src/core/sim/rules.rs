@@ -44,6 +44,24 @@ fn owners(world: &World, at: usize) -> Vec<usize> {
 }
 
 #[test]
+fn any_number_of_aliases_reaches_the_other_nodes_and_goes_with_its_claim() {
+    let mut world = three();
+    let mut claim = claim(9, 1);
+
+    for count in [500_usize, 40, 0, 60] {
+        claim.aliases = (0..count).map(|it| format!("site{it}.example")).collect();
+        world.lease_and_claim(0, &claim);
+        world.run_for(Duration::from_secs(5));
+
+        let claims = world.gossip(1).observed().claims;
+        assert_eq!(claims[&(claim.vni, claim.address)].1.aliases, claim.aliases);
+        assert!(world.all_right());
+        let rows = world.gossip(0).table.own_addresses(claim.vni).len();
+        assert_eq!(rows == 2, count == 0, "{rows}");
+    }
+}
+
+#[test]
 fn a_node_that_the_managers_remove_is_forgotten_at_once() {
     let mut world = three();
 

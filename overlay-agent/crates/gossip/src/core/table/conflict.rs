@@ -15,7 +15,7 @@ use super::{
     super::{
         stream::{Content, Stream},
         topic::{Key, Topic},
-        value::Value,
+        value::{Value, further_addresses, is_further},
     },
     LostClaim, Table,
 };
@@ -54,6 +54,14 @@ impl Table {
     pub(in crate::core) fn winner(&self, vni: Vni, address: IpAddr) -> Option<(NodeId, Claim)> {
         let (index, node, value) = self.winning_rival(vni, address)?;
         let mut claim = Value::read(value)?.into_claim(vni, address, index);
+        for further in further_addresses(address) {
+            let row = self.claim_of(node, vni, further);
+            let row = row.and_then(|(_, _, value)| Value::read(value)?.continuation());
+            let Some((_, aliases)) = row.filter(|(of, _)| *of == address) else {
+                break;
+            };
+            claim.aliases.extend(aliases.into_iter().map(str::to_owned));
+        }
         // Its node may be unable to say so.
         if self.leases.view().is_ending(&claim)
             && let Some(task) = &mut claim.task
@@ -219,6 +227,15 @@ impl Table {
             let Key::Address(address) = *key else {
                 continue;
             };
+            if is_further(address) {
+                // A claim is announced again when it loses such a row.
+                let ledger = self.ledger(Topic::Network(vni)).into_iter();
+                let rows = ledger.flat_map(|ledger| ledger.claims(address));
+                let rows = rows.filter_map(|(_, _, value)| Value::read(value)?.continuation());
+                let continued: Vec<_> = rows.map(|(address, _)| (vni, address)).collect();
+                self.dirty.extend(continued);
+                continue;
+            }
             self.dirty.insert((vni, address));
             if self.own_index(vni, address).is_some() {
                 self.contested.insert((vni, address));

@@ -8,7 +8,7 @@ use overlay_model::{ClusterView, Lease, NodeId, Vni, subnet::not_a_host};
 use super::{
     super::{
         topic::{Key, Topic},
-        value::Value,
+        value::{Value, is_further},
     },
     Table,
 };
@@ -165,6 +165,7 @@ impl Table {
             (Topic::Network(vni), Key::Address(address)) => {
                 stream.is_some_and(|stream| stream.get(key).is_some())
                     && !address.is_multicast()
+                    && !is_further(address)
                     && !self.leases.permit(node, vni, address)
             }
             _ => false,

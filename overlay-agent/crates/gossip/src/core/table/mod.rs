@@ -17,7 +17,7 @@ use super::{
     ledger::Ledger,
     stream::{Applied, Content, Stream},
     topic::{Key, Topic},
-    value::Value,
+    value::{Rows, Value, further_addresses},
     wire::{Head, Span},
 };
 
@@ -48,7 +48,7 @@ pub(super) struct LostClaim {
 
 impl Table {
     /// The table of a node that knows only its own claims.
-    pub(super) fn new(this: NodeId, epoch: u64, claims: &[(Claim, Box<[u8]>)]) -> Self {
+    pub(super) fn new(this: NodeId, epoch: u64, claims: &[(Claim, Rows)]) -> Self {
         let mut table = Self {
             this,
             epoch,
@@ -68,7 +68,11 @@ impl Table {
             let rows = claims
                 .iter()
                 .filter(|(claim, _)| claim.vni == vni)
-                .map(|(claim, value)| (Key::Address(claim.address), claimed(claim.index, value)));
+                .flat_map(|(claim, rows)| {
+                    rows.iter().map(|(address, value)| {
+                        (Key::Address(*address), claimed(claim.index, value))
+                    })
+                });
             table.begin(Topic::Network(vni), Stream::begun(epoch, rows));
             table.attendees.entry(vni).or_default().insert(this);
         }
@@ -153,15 +157,28 @@ impl Table {
     }
 
     /// Claims an address for this node.
-    pub(super) fn claim(&mut self, claim: &Claim, value: &[u8], now: Duration) {
-        let content = claimed(claim.index, value);
-        self.put(
-            Topic::Network(claim.vni),
-            Key::Address(claim.address),
-            content,
-            now,
-        );
+    pub(super) fn claim(&mut self, claim: &Claim, rows: &Rows, now: Duration) {
+        let topic = Topic::Network(claim.vni);
+        self.withdraw_further(topic, claim.address, rows.len() - 1, now);
+        for (address, value) in rows {
+            self.put(
+                topic,
+                Key::Address(*address),
+                claimed(claim.index, value),
+                now,
+            );
+        }
         self.dirty.insert((claim.vni, claim.address));
+    }
+
+    /// Withdraws the further rows of an own claim, but for the first `kept`.
+    fn withdraw_further(&mut self, topic: Topic, address: IpAddr, kept: usize, now: Duration) {
+        for key in further_addresses(address).skip(kept).map(Key::Address) {
+            if self.own(topic).is_none_or(|own| own.get(&key).is_none()) {
+                return;
+            }
+            self.put(topic, key, Content::withdrawn(0, now), now);
+        }
     }
 
     /// Withdraws an own claim. Returns whether there was one.
@@ -171,6 +188,7 @@ impl Table {
             return false;
         }
         self.put(topic, key, Content::withdrawn(0, now), now);
+        self.withdraw_further(topic, address, 0, now);
         self.dirty.insert((vni, address));
         true
     }
