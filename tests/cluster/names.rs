@@ -11,7 +11,7 @@ use std::{
 };
 
 use overlay_tests::{
-    Container, Host, Namespace, Swarm, eventually,
+    Container, Host, Namespace, Swarm, eventually, names,
     process::Daemon,
     swarm::AGREED,
     traffic::{DnsAnswer, DnsLoad, DnsResults},
@@ -183,36 +183,31 @@ fn names_of_another_network_are_never_answered_while_names_change() {
 }
 
 #[test]
-fn an_endpoint_with_too_many_aliases_is_found_by_its_name_and_the_first_ones() {
-    let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
+fn all_aliases_resolve_on_another_node_also_after_its_restart_while_the_first_has_no_agent() {
+    let mut swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
     swarm.network("blue", &[]).expect("a network");
-    let aliases: Vec<String> = (0..20).map(|number| format!("{number:x>30}")).collect();
+    let aliases: Vec<String> = (0..200).map(|number| format!("{number:x>30}")).collect();
     let proxy = Container::new(swarm.session(), "proxy").expect("a container");
     let netns = proxy.namespace().path();
     let request = json!({ "netns": netns, "network": "blue", "name": "proxy", "aliases": aliases });
+    let (client, _) = swarm.guest(1, "blue", "client").expect("a client");
+    let are_all_found = || {
+        aliases.iter().all(|alias| {
+            let (reply, _) = names::query(client.namespace(), alias, false).expect("a reply");
+            reply[7] == 1
+        })
+    };
 
-    let made = swarm[0]
-        .api()
-        .post("/endpoints", &request)
-        .expect("an endpoint");
+    let made = swarm[0].api().post("/endpoints", &request);
 
-    let warning = made["warnings"][0].as_str().expect("a warning");
-    assert!(
-        warning.contains(&aliases[14]) && !warning.contains(&aliases[13]),
-        "{warning}"
-    );
-    let script = format!(
-        "until getent hosts proxy {}; do sleep 0.1; done",
-        aliases[13]
-    );
-    let asking = [
-        words("run --network blue -- timeout 20 sh -c"),
-        vec![&script],
-    ]
-    .concat();
-    swarm[1]
-        .overlay(&asking)
-        .expect("the other node knows the names");
+    made.expect("an endpoint");
+    eventually(AGREED, "aliases are missing", are_all_found);
+    swarm.host_mut(0).stop_agent().expect("no agent");
+    swarm.host_mut(1).restart_agent().expect("another agent");
+    eventually(AGREED, "no new DNS server", || {
+        swarm[1].status().expect("a status")["names"]["pid"].is_u64()
+    });
+    assert!(are_all_found());
 }
 
 /// Lets the agent's calls of `fsync` hang until this is dropped, and waits until `write` has caused one.

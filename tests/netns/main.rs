@@ -3,6 +3,7 @@
 mod arrival;
 mod cache;
 mod commands;
+mod dns_server;
 mod docker_addresses;
 mod drift;
 mod driver;

@@ -36,7 +36,8 @@ pub(super) fn server(shared: &Shared) -> Check {
             "set outside.enabled to true, or dns.enabled to false",
         );
     }
-    if let Some(failure) = shared.names.failure.borrow().clone() {
+    let failure = shared.names.failure.borrow().clone();
+    if let Some(failure) = failure {
         return fail(NAME, failure, RETRYING);
     }
     let problems = status.servers.iter().filter_map(|it| it.problem.clone());

@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     host_network::{
-        DNS_ADDRESSES, DNS_PORT, KernelHostNetwork, KernelTraffic, KernelUnderlay, PoolUsers,
+        DNS_ADDRESSES, KernelHostNetwork, KernelTraffic, KernelUnderlay, PoolUsers,
         boot::AWAITS_DOCKER, legacy, local_ports, lro, neighbour_limit,
     },
     problems::Problems,

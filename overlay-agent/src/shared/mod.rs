@@ -34,7 +34,7 @@ use tokio::sync::{Notify, watch};
 pub(crate) use self::{
     directory::{Ambiguous, Directory},
     flow_counts::FlowCounts,
-    names::{DnsServer, Listener, Names},
+    names::{Listener, Names},
     task_states::TaskStates,
 };
 use self::{drain_counts::DrainCounts, recent_drops::RecentDrops};

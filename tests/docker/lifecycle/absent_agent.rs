@@ -1,4 +1,4 @@
-//! Docker's resolver and Docker's own networks while an agent is stopped, killed, failing or frozen.
+//! Names and Docker's own networks while an agent is stopped, killed, failing or frozen.
 
 use std::fs;
 
@@ -14,10 +14,6 @@ pub(crate) const SIGNAL: &str = "systemctl kill --kill-whom main overlay-agent -
 const INSIDE: &str = "docker exec $(docker ps --quiet --filter name=near)";
 
 const LOOKED_UP: &str = "far db far.front tasks.far near spread tasks.spread";
-
-/// Prints how many of that task's sockets systemd keeps.
-const STORED: &str = "nsenter --net=$(docker inspect --format '{{.NetworkSettings.SandboxKey}}' $(docker ps --quiet --filter name=near)) \
-    ss --listening --tcp --udp --processes | grep overlay-agent | awk '/systemd/ { count++ } END { print NR ? count + 0 : \"none\" }'";
 
 /// Keeps systemd from ending a frozen agent.
 pub(crate) const NO_WATCHDOG: &str = r"unit=/run/systemd/system/overlay-agent.service.d; mkdir -p $unit
@@ -56,12 +52,6 @@ impl Scene {
         self.sh(B, &format!("{INSIDE} bash -o pipefail -ec 'for name in {LOOKED_UP}; do getent hosts $name | sort; done'"))
     }
 
-    /// Waits until the task's queries would wait for the next agent, or would not.
-    pub(crate) fn await_holding(&self, holds: bool) {
-        let count = if holds { 2 } else { 0 };
-        self.await_success(B, &format!("test $({STORED}) = {count}"));
-    }
-
     pub(crate) fn assert_no_lookup_fails_during(&self, script: &str) {
         let found = self.sh(
             B,
@@ -92,34 +82,37 @@ fn names_of_services_outlive_the_agent() {
         B,
         &format!("{INSIDE} sh -c 'python3 -S /share/connected.py >/dev/null 2>&1 &'"),
     );
+    scene.await_ttl(2);
 
-    // Docker does not know this name.
-    scene.sh(
-        A,
-        "ip netns add box; overlay attach --network front --name box --netns /run/netns/box",
-    );
-    scene.await_holding(true);
-    scene.sh(B, "overlay doctor | grep 'depend on the agent: front'");
-    scene.sh(A, "ip netns delete box");
-
+    let start = "systemctl start overlay-agent";
     for (fault, repair) in [
-        (STOP_AGENT, "systemctl start overlay-agent"),
+        (STOP_AGENT, start),
+        (&format!("{SIGNAL} STOP"), &format!("{SIGNAL} CONT")),
         (
             &format!("{TYPO}; {SIGNAL} KILL"),
             &format!("{NO_TYPO}; systemctl restart overlay-agent"),
         ),
     ] {
-        scene.await_ttl(2);
-        scene.await_holding(false);
-
         scene.assert_no_lookup_fails_during(fault);
 
         assert_eq!(scene.answers(), before);
-        scene.await_ttl(600);
-        scene.sh(B, &format!("{INSIDE} curl --silent --max-time 10 db"));
+        scene.sh(B, &format!("{INSIDE} rm /ttl"));
+        scene.await_ttl(2);
         scene.assert_no_lookup_fails_during(repair);
     }
-    scene.assert_no_lookup_fails_during("systemctl restart overlay-agent");
+    scene.await_success(
+        B,
+        "test $(pgrep --count --uid 65534 --exact overlay-dns) = 1",
+    );
+
+    // Without any server, Docker's resolver answers.
+    scene.sh(
+        B,
+        &format!("{STOP_AGENT}; pkill --signal KILL --exact overlay-dns"),
+    );
+    scene.await_ttl(600);
+    assert_eq!(scene.answers(), before);
+    scene.assert_no_lookup_fails_during(start);
     scene.await_ttl(2);
     assert_eq!(scene.answers(), before);
 }

@@ -85,7 +85,9 @@ const DRIVERS: [(&str, &str, u16); 2] = [
     ("ours", "overlay-ebpf:latest", 9),
 ];
 
-const DEPLOY: &str = "docker stack deploy --detach --resolve-image never --compose-file - app <<END
+/// A fixed virtual IP needs a range, which a stack file cannot set.
+const DEPLOY: &str = "docker network create --driver overlay-ebpf:latest --internal --subnet 10.0.1.0/24 --ip-range 10.0.1.0/25 app_back
+docker stack deploy --detach --resolve-image never --compose-file - app <<END
 services:
   web:
     image: box:1
@@ -100,7 +102,7 @@ services:
         overlay.vip: 10.0.1.250
         overlay.drain: soon
 networks:
-  back: {driver: 'overlay-ebpf:latest', internal: true}
+  back: {external: true, name: app_back}
 END";
 
 /// Succeeds if three tasks run, and Docker wants no others.

@@ -8,24 +8,10 @@ use crate::{A, B, Scene};
 const ASK_FROM_NAMESPACE: &str = "systemd-run --unit asker ip netns exec box sh -c \
     'while getent ahostsv4 tasks.far >/dev/null; do sleep 0.05; done'";
 
-/// The number of stored descriptors. Each socket keeps its namespace alive.
-const STORED: &str = "systemctl show --property NFileDescriptorStore --value overlay-agent";
-
-/// Restarts the agent as another init system would, while the task of `far` asks for a service.
-const RESTART_WITHOUT_STORE: &str = r"unit=/run/systemd/system/overlay-agent.service.d; mkdir -p $unit
-    printf '[Service]\nFileDescriptorStoreMax=0\nUnsetEnvironment=INVOCATION_ID\n' >$unit/no-store.conf
-    systemctl daemon-reload; systemctl stop overlay-agent; systemctl start overlay-agent
-    task=$(docker ps --quiet --filter name=far)
-    until docker exec $task getent hosts near; do sleep 0.2; done
-    docker exec $task sh -ec 'until [ -e /stop ]; do getent ahostsv4 near; sleep 0.05; done' >/dev/null &
-    sleep 1; systemctl restart overlay-agent; sleep 1; docker exec $task touch /stop; wait $!
-    rm $unit/no-store.conf; systemctl daemon-reload; systemctl restart overlay-agent";
-
 /// Needs the network `front`.
 pub(crate) fn no_lookup_fails_during_an_upgrade_or_after_a_crash(scene: &Scene) {
     let script = include_str!("lookups.py");
     fs::write(scene.0.shared("lookups.py"), script).expect("a script");
-    let before = scene.sh(B, STORED);
     for (name, host) in [("far", "a"), ("near", "b")] {
         let create = format!(
             "docker service create --quiet --no-resolve-image --name {name} --network front --cap-add NET_ADMIN \
@@ -70,7 +56,5 @@ pub(crate) fn no_lookup_fails_during_an_upgrade_or_after_a_crash(scene: &Scene) 
         B,
         "systemctl is-active asker; systemctl stop asker; ip netns delete box",
     );
-    scene.sh(A, RESTART_WITHOUT_STORE);
     scene.sh(A, "docker service rm far near");
-    scene.await_success(B, &format!("test $({STORED}) = {before}"));
 }

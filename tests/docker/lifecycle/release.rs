@@ -29,36 +29,36 @@ fn former_swarm(names: &[&str]) -> Scene {
 
 #[test]
 #[ignore = "`cargo xtask test package` makes the packages"]
-fn no_query_waits_for_the_agent_during_an_upgrade() {
+fn no_lookup_fails_during_an_upgrade() {
     const UPGRADE: &str = "apt-get install --yes /share/overlay.deb";
-    const RESTART: &str = "systemctl restart docker";
     let scene = former_swarm(&NAMES[..=B]);
     scene.deploy_names();
+    let before = scene.answers();
+    // Docker's resolver lacks this name, so 0.7.0 leaves its sockets to systemd.
     scene.sh(
         A,
-        "docker network create --attachable --driver overlay dockers",
+        "ip netns add box; overlay attach --network front --name box --netns /run/netns/box",
     );
-    let await_both_drivers = || {
-        scene.await_names();
-        scene.await_success(A, "docker rm --force control; docker run --detach --stop-signal KILL --name control --network dockers box:1");
-        scene.await_success(B, "docker run --rm --network dockers box:1 curl --retry 3 --retry-all-errors --max-time 2 control");
-    };
+    scene.sh(
+        B,
+        "ip netns add own; overlay attach --network front --name own --netns /run/netns/own",
+    );
+    scene.await_success(B, "overlay doctor | grep 'depend on the agent: front'");
+    scene.sh(
+        B,
+        "systemd-run --unit asker ip netns exec own sh -c 'while getent ahostsv4 box; do sleep 0.05; done'",
+    );
 
-    let absence =
-        format!("{STOP_AGENT}; sleep 3; systemctl start overlay-docker.socket overlay-agent");
-    for (place, step) in [(B, UPGRADE), (B, RESTART), (A, UPGRADE)] {
-        scene.sh(place, step);
-        await_both_drivers();
-        scene.await_holding(false);
-        scene.assert_no_lookup_fails_during(&absence);
-    }
+    scene.assert_no_lookup_fails_during(UPGRADE);
 
-    scene.sh(A, RESTART);
-    await_both_drivers();
-    scene.await_holding(false);
-    let before = scene.answers();
+    scene.sh(
+        B,
+        "test $(systemctl show --property NFileDescriptorStore --value overlay-agent) = 0",
+    );
+    scene.sh(A, UPGRADE);
     scene.assert_no_lookup_fails_during(STOP_AGENT);
     assert_eq!(scene.answers(), before);
+    scene.sh(B, "systemctl is-active asker");
 }
 
 #[test]

@@ -8,6 +8,7 @@
 #![expect(clippy::print_stdout, reason = "notes are for a terminal")]
 
 mod addresses;
+mod answers;
 mod comparison;
 mod deployed;
 mod examples;
@@ -63,6 +64,10 @@ fn tests() -> Vec<(String, Test)> {
         (
             "names_in_dockers_order",
             Test::Plain(names::networks_are_searched_in_dockers_order),
+        ),
+        (
+            "names_get_dockers_answers",
+            Test::Plain(answers::both_drivers_give_the_same),
         ),
         (
             "an_abandoned_endpoint",

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Error, Result, ensure};
+use anyhow::{Context as _, Error, Result, bail, ensure};
 use overlay_tests::{
     Session, Wiring,
     debian::{
@@ -59,8 +59,18 @@ const SERVER: &[&str] = &[
 /// Looks up names two hundred times a second.
 const LOOKUPS: &str = include_str!("../../../tests/docker/lifecycle/lookups.py");
 
-/// Each lookup that waits for a restarting agent holds a socket. The usual limit of 1024 files would last for five seconds.
-const WAITING_LOOKUPS: u32 = 8192;
+/// Looks up names from all containers, and answers as the host's resolver.
+const EVERYONE: &str = include_str!("everyone.py");
+const RESOLVER: &str = "127.0.0.77";
+
+/// A freeze that is longer than systemd's watchdog allows, and all other ways in which an agent goes and comes.
+const ABSENCES: &str = r"signal='systemctl kill --kill-whom main overlay-agent --signal'
+    back() { sleep 2; until overlay doctor | grep --quiet 'DNS server is listening'; do sleep 1; done; sleep 5; }
+    $signal KILL; back
+    unit=/run/systemd/system/overlay-agent.service.d; mkdir -p $unit; printf '[Service]\nWatchdogSec=0\n' >$unit/patient.conf
+    systemctl daemon-reload; systemctl restart overlay-agent; back
+    $signal STOP; sleep 120; $signal CONT; back
+    rm $unit/patient.conf; apt-get install --yes --reinstall /share/overlay.deb; back";
 
 /// A client on the switch, and the port of `s0`, which it asks two hundred times a second. The port of each other service is its number higher.
 const CLIENT: &str = "192.0.2.200";
@@ -90,6 +100,10 @@ pub(crate) struct Options {
     #[arg(long)]
     no_wear: bool,
 
+    /// At the last size, let all containers look up names while the agent is killed, restarted, frozen and reinstalled
+    #[arg(long)]
+    absences: bool,
+
     #[command(flatten)]
     tooling: ToolOptions,
 }
@@ -118,6 +132,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             for size in sizes {
                 let report = reports.entry(*size).or_default();
                 host.measure(*size, report)?;
+                if driver == OURS && options.absences && Some(size) == sizes.last() {
+                    host.measure_absences(report)?;
+                }
                 report.print(&[(OURS, DOCKERS)]);
             }
         }
@@ -208,13 +225,13 @@ impl DenseHost {
         hosts.sh(
             0,
             &format!(
-                "docker network create --driver {driver} --subnet 10.64.0.0/16 --attachable dense
+                "echo nameserver {RESOLVER} >/etc/resolv.conf
+                docker network create --driver {driver} --subnet 10.64.0.0/16 --attachable dense
                 docker service create --quiet --no-resolve-image --name s0 --network dense \
                     --replicas {REPLICAS} --publish {PORT}:80 --label overlay.allow-to=s1:80 \
                     --health-cmd 'curl -sf localhost' --health-interval 1h --health-start-period 2m \
                     --health-start-interval 1s --update-parallelism 4 --update-monitor 1ms {IMAGE}
-                docker run --detach --name resolving --network dense --ulimit nofile={WAITING_LOOKUPS} \
-                    {IMAGE} tail --follow /dev/null"
+                docker run --detach --name resolving --network dense {IMAGE} tail --follow /dev/null"
             ),
         )?;
         Ok(Self {
@@ -313,6 +330,41 @@ impl DenseHost {
         let [lookups, failed] = self.stop_lookups()?;
         add("lookups", "", lookups);
         add("failed_lookups", "", failed);
+        Ok(())
+    }
+
+    fn measure_absences(&self, report: &mut Report) -> Result<()> {
+        let case = format!("{} tasks", self.services * REPLICAS);
+        let mut add = |metric: &str, unit, value| report.add(OURS, &case, metric, unit, value);
+        files::write(&self.hosts.shared("everyone.py"), EVERYONE)?;
+        let start = format!(
+            "docker run --detach --name everyone --privileged --network host --ulimit nofile=65536 \
+                --volume /run/docker/netns:/netns --volume /share:/share {IMAGE} python3 -S /share/everyone.py {RESOLVER}"
+        );
+        self.hosts.sh(0, &start)?;
+        self.hosts
+            .await_success(0, "docker exec everyone test -e /started")?;
+        self.hosts.sh(0, ABSENCES)?;
+        for name in ["overlay-dns", "overlay-opener"] {
+            let pid = self
+                .hosts
+                .sh(0, &format!("pgrep --newest --exact {name}"))?;
+            let process = Process::at(self.hosts[0].path(&format!("proc/{}", pid.trim())));
+            add(&format!("{name}_rss"), "MB", process.resident_megabytes()?);
+        }
+        let stop = "docker exec everyone touch /stop; docker wait everyone >/dev/null; docker logs everyone 2>&1";
+        let printed = self.hosts.sh(0, stop)?;
+        let numbers: Vec<f64> = printed
+            .split_whitespace()
+            .map_while(|it| it.parse().ok())
+            .collect();
+        let [containers, queries, failures, longest] = numbers[..] else {
+            bail!("the lookups have failed: {printed}");
+        };
+        add("absent_containers", "", containers);
+        add("absent_lookups", "", queries);
+        add("absent_failed_lookups", "", failures);
+        add("absent_slowest_lookup", "s", longest);
         Ok(())
     }
 

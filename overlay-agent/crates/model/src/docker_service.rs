@@ -170,7 +170,8 @@ impl ClusterService {
             group.insert(task);
         }
         let group = |(aliases, tasks)| format!("{}:{aliases}", Vec::from_iter(tasks).join(","));
-        Vec::from_iter(groups.into_iter().map(group)).join(";;")
+        let groups: Vec<String> = groups.into_iter().map(group).collect();
+        groups.join(";;")
     }
 
     /// The value of the labels [`Self::MOVING`], [`Self::YIELDED`] and [`Self::OWN_PORTS`].

@@ -36,7 +36,7 @@ use tokio::{
     task::JoinSet,
     time::MissedTickBehavior,
 };
-use tracing::{error, info, trace, warn};
+use tracing::{error, info, trace};
 
 pub(super) use self::traits::{Announce, Announcement, Leases};
 use self::{

@@ -83,7 +83,7 @@ pub(super) fn create_namespace(
 pub(super) fn keep<'a>(
     shared: &'a Shared,
     inherited: &mut BTreeMap<Place, Sockets>,
-) -> impl Future + use<'a> {
+) -> impl Future<Output = Vec<()>> + use<'a> {
     let keep_at = |ip| {
         let address = SocketAddr::new(ip, shared.settings.dns.port);
         let namespace = shared.dns_namespace.as_deref();

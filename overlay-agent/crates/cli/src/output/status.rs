@@ -156,7 +156,7 @@ fn names(status: &NamesStatus) -> String {
         )
     };
     let problems = status.servers.iter().filter_map(|it| it.problem.as_ref());
-    for problem in BTreeSet::from_iter(problems) {
+    for problem in problems.collect::<BTreeSet<_>>() {
         text.push_str(&fact("DNS error", problem));
     }
     text

@@ -56,7 +56,7 @@ impl Listening {
     }
 }
 
-/// More than net.core.rmem_max needs a privilege; with a smaller buffer, bursts are lost sooner.
+/// More than `net.core.rmem_max` needs a privilege; with a smaller buffer, bursts are lost sooner.
 pub fn set_receive_buffer(udp: &impl AsFd, bytes: usize) -> io::Result<()> {
     let forced = setsockopt(udp, sockopt::RcvBufForce, &bytes);
     Ok(forced.or_else(|_forbidden| setsockopt(udp, sockopt::RcvBuf, &bytes))?)

@@ -11,9 +11,8 @@ mod swarm;
 mod tests;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io,
-    net::IpAddr,
     path::{Path, PathBuf},
     time::{Duration, UNIX_EPOCH},
 };

@@ -64,7 +64,7 @@ impl Survey {
         if is_refused && accepted.is_empty() {
             accepted.extend(held.into_iter().filter(|it| !self.is_assigned(*it)));
         }
-        *value = option(accepted);
+        *value = option(&accepted);
     }
 
     /// Releases the fixed virtual IPs that Docker has assigned, and warns of those that it may assign.
@@ -87,7 +87,7 @@ impl Survey {
             }
             if let Some(address) = lost {
                 let edit = Box::new(ServiceEdit {
-                    options: [(ClusterService::VIP.to_owned(), option(kept))].into(),
+                    options: [(ClusterService::VIP.to_owned(), option(&kept))].into(),
                     ..ServiceEdit::default()
                 });
                 plan.steps.push(Step {
@@ -105,6 +105,7 @@ impl Survey {
     }
 }
 
-fn option(addresses: Vec<IpAddr>) -> String {
-    Vec::from_iter(addresses.into_iter().map(|it| it.to_string())).join(",")
+fn option(addresses: &[IpAddr]) -> String {
+    let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
+    addresses.join(",")
 }

@@ -108,6 +108,8 @@ impl DockersServices {
             active: BTreeSet::new(),
             ending: self.ending,
             running: BTreeMap::new(),
+            aliased: BTreeMap::new(),
+            task_addresses: BTreeSet::new(),
             down: BTreeSet::new(),
             unannounced: BTreeSet::new(),
         }

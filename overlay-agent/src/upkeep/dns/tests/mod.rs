@@ -126,7 +126,14 @@ fn inherited_names_last_until_their_node_has_answered_or_failed() {
         vni: vni(4096),
         address: ip(address),
     });
-    let remote = || Vec::from_iter(names.zone().remote_endpoints().iter().map(|it| it.0));
+    let remote = || {
+        names
+            .zone()
+            .remote_endpoints()
+            .iter()
+            .map(|it| it.0)
+            .collect::<Vec<_>>()
+    };
     let endpoint = Endpoint::new("box", "ab", &[]);
     names.inherit(places.map(|place| (place, endpoint.clone())).into());
 
