@@ -1,6 +1,6 @@
 //! Keeps a flood from filling a socket that other containers share, and counts what the kernel drops nevertheless.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{collections::BTreeMap, net::IpAddr, os::fd::AsFd};
 
 use nix::{
     libc,
@@ -27,6 +27,11 @@ nix::getsockopt_impl!(
     sockopt::GetStruct<[u32; 9]>
 );
 
+pub(super) fn dropped_so_far(socket: &impl AsFd) -> u32 {
+    let [.., dropped] = getsockopt(socket, MemoryInfo).unwrap_or_default();
+    dropped
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     /// Since the socket was empty.
@@ -39,9 +44,8 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Earlier servers have counted what the socket has dropped so far.
-    pub(super) fn of(socket: &UdpSocket) -> Self {
-        let [.., dropped] = getsockopt(socket, MemoryInfo).unwrap_or_default();
+    /// Begins after so many dropped datagrams.
+    pub(super) fn after(dropped: u32) -> Self {
         Self {
             dropped,
             ..Self::default()

@@ -28,6 +28,8 @@ pub struct Listening {
     udp: Arc<UdpSocket>,
     tcp: TcpListener,
     container: Option<NamespaceId>,
+    /// The datagrams that were lost under earlier servers, which have counted them.
+    dropped: u32,
 }
 
 impl Listening {
@@ -36,6 +38,7 @@ impl Listening {
         udp.set_nonblocking(true)?;
         tcp.set_nonblocking(true)?;
         Ok(Self {
+            dropped: backlog::dropped_so_far(&udp),
             udp: UdpSocket::from_std(udp)?.into(),
             tcp: TcpListener::from_std(tcp)?,
             container,
@@ -50,7 +53,7 @@ impl Listening {
     /// After `retired`, it leaves new queries in the sockets, and ends when it has answered those that it has read.
     pub async fn answer(&self, responder: &Arc<Responder>, retired: &CancellationToken) {
         tokio::join!(
-            udp::serve(responder, &self.udp, self.container, retired),
+            udp::serve(responder, self, retired),
             tcp::serve(responder, &self.tcp, self.container, retired),
         );
     }

@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, io, net::SocketAddr, sync::Arc};
 
-use overlay_model::{NamespaceId, chain};
+use overlay_model::chain;
 use tokio::{
     net::UdpSocket,
     task::{JoinSet, coop::consume_budget},
@@ -10,7 +10,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::backlog::Backlog;
+use super::{Listening, backlog::Backlog};
 use crate::{
     Responder,
     responder::{Source, Step, Transport},
@@ -24,24 +24,19 @@ thread_local! {
 
 pub(super) async fn serve(
     responder: &Arc<Responder>,
-    socket: &Arc<UdpSocket>,
-    container: Option<NamespaceId>,
+    sockets: &Listening,
     retired: &CancellationToken,
 ) {
     let mut forwarding = JoinSet::new();
-    let reading = read(responder, socket, container, &mut forwarding);
+    let reading = read(responder, sockets, &mut forwarding);
     retired.run_until_cancelled(reading).await;
     forwarding.join_all().await;
 }
 
 /// Only ends with the runtime.
-async fn read(
-    responder: &Arc<Responder>,
-    socket: &Arc<UdpSocket>,
-    container: Option<NamespaceId>,
-    forwarding: &mut JoinSet<()>,
-) {
-    let mut backlog = Backlog::of(socket);
+async fn read(responder: &Arc<Responder>, sockets: &Listening, forwarding: &mut JoinSet<()>) {
+    let (socket, container) = (&sockets.udp, sockets.container);
+    let mut backlog = Backlog::after(sockets.dropped);
     while socket.readable().await.is_ok() {
         BUFFER.with_borrow_mut(|buffer| match socket.try_recv_from(buffer) {
             Ok((length, sender)) => {

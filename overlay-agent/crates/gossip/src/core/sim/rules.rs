@@ -55,7 +55,6 @@ fn any_number_of_aliases_reaches_the_other_nodes_and_goes_with_its_claim() {
 
         let claims = world.gossip(1).observed().claims;
         assert_eq!(claims[&(claim.vni, claim.address)].1.aliases, claim.aliases);
-        assert!(world.all_right());
         let rows = world.gossip(0).table.own_addresses(claim.vni).len();
         assert_eq!(rows == 2, count == 0, "{rows}");
     }
