@@ -6,6 +6,10 @@ groups:
         expr: up{job="overlay"} == 0
         for: 5m
         annotations: {summary: "The agent of {{ $labels.instance }} does not answer. Packets flow, but no container can start on its networks there."}
+      - alert: OverlayDnsDown
+        expr: overlay_dns_up == 0
+        for: 2m
+        annotations: {summary: "The DNS server of {{ $labels.instance }} cannot start or listen. Run overlay doctor there."}
       - alert: OverlayNodeDown
         expr: max by (job) (overlay_gossip_members{state="down"}) > 0
         for: 5m

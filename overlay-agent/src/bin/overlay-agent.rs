@@ -10,7 +10,6 @@ use std::{
     path::{Path, PathBuf},
     pin::pin,
     process::ExitCode,
-    time::Duration,
 };
 
 use anyhow::{Context as _, bail};
@@ -33,12 +32,9 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// musl's allocator returns memory to the kernel at once, and all threads share its lock. That took a fifth of the agent's CPU time.
+/// musl's allocator maps and unmaps memory even for small objects, and all threads share its lock. That took a fifth of the agent's CPU time.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
-
-/// How often free memory is returned to the kernel.
-const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Run the overlay agent on this node
 ///
@@ -135,6 +131,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    // With a delay, an idle agent would keep the memory that it has needed to load the programs.
+    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0);
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => return wrong_usage(&error),
@@ -278,16 +276,7 @@ fn daemon(arguments: Arguments) -> anyhow::Result<()> {
         .enable_all()
         .build();
     let runtime = runtime.context("could not start the async runtime")?;
-    runtime.spawn(release_memory());
     runtime.block_on(run_until_signalled(settings))
-}
-
-/// mimalloc only does this while the agent is busy. An idle one would keep what it has needed to load the programs.
-async fn release_memory() {
-    loop {
-        tokio::time::sleep(RELEASE_INTERVAL).await;
-        mimalloc::collect(true);
-    }
 }
 
 /// Disables core dumps: the agent's memory holds keys, which must not end up in a file.

@@ -43,7 +43,7 @@ const LABELS: &str = r#"docker service inspect --format '{{range .Endpoint.Virtu
     done"#;
 
 /// Why the answers to a question may differ. No client of Docker's driver loses an address by any of these.
-fn excuse(question: &str, dockers: &str, ours: &str) -> Option<&'static str> {
+fn excuse(question: &str, _dockers: &str, ours: &str) -> Option<&'static str> {
     let (kind, name) = question.split_once(' ')?;
     let is_address = ["A", "search"].contains(&kind);
     let is_internal = !name.ends_with(".example") || name.starts_with("tasks.");
@@ -58,10 +58,6 @@ fn excuse(question: &str, dockers: &str, ours: &str) -> Option<&'static str> {
     } else {
         None
     }
-}
-
-fn is_stale(_dockers: &str, _ours: &str) -> bool {
-    false
 }
 
 fn on_both(scene: &Scene, script: &str) -> Result<()> {

@@ -35,9 +35,18 @@ impl Process {
 
     /// In units of 1 000 000 bytes.
     pub(super) fn resident_megabytes(&self) -> Result<f64> {
+        self.megabytes("VmRSS:")
+    }
+
+    /// Without the program's file, which all its processes share.
+    pub(super) fn own_megabytes(&self) -> Result<f64> {
+        self.megabytes("RssAnon:")
+    }
+
+    fn megabytes(&self, key: &str) -> Result<f64> {
         let kibibytes = files::read(&self.0.join("status"))?
             .lines()
-            .find_map(|line| line.strip_prefix("VmRSS:"))
+            .find_map(|line| line.strip_prefix(key))
             .and_then(|rest| rest.trim().strip_suffix(" kB"))
             .and_then(|number| number.trim().parse::<f64>().ok())
             .context("could not parse the memory usage in /proc")?;

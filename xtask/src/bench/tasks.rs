@@ -350,7 +350,7 @@ impl DenseHost {
                 .hosts
                 .sh(0, &format!("pgrep --newest --exact {name}"))?;
             let process = Process::at(self.hosts[0].path(&format!("proc/{}", pid.trim())));
-            add(&format!("{name}_rss"), "MB", process.resident_megabytes()?);
+            add(&format!("{name}_memory"), "MB", process.own_megabytes()?);
         }
         let stop = "docker exec everyone touch /stop; docker wait everyone >/dev/null; docker logs everyone 2>&1";
         let printed = self.hosts.sh(0, stop)?;
