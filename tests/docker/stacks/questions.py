@@ -25,6 +25,9 @@ RECORDS = {
 # `{}` stands for the network, which makes names unique in the swarm.
 NAMES = "web-{} db-{} plain-{} www shared old new both site.example shop.example old.corp.example new.corp.example nobody other.example"
 
+# The test looks for the answers to these, whatever the seed.
+FIRST = ["old", "new"]
+
 
 def wire(name: str) -> bytes:
     return b"".join(bytes([len(label)]) + label.encode() for label in name.split(".")) + b"\0"
@@ -102,10 +105,13 @@ def search(name: str) -> list[str]:
 def ask(seed: str, count: str, network: str, *labelled: str) -> None:
     labels = dict(pair.split("=") for pair in labelled)
     draw = random.Random(seed)
-    for _ in range(int(count)):
+    for number in range(int(count)):
         kind = draw.choice(["A", "A", "A", "search", "search", *TYPES])
         name = draw.choice(["", "", "tasks."]) + draw.choice(NAMES.split()) + draw.choice(["", "", ".{}"])
-        asked = draw.choice([str.lower, str.upper])(name.replace("{}", network))
+        case = draw.choice([str.lower, str.upper])
+        if number < len(FIRST):
+            kind, name, case = "A", FIRST[number], str.lower
+        name, asked = case(name), case(name.replace("{}", network))
         if kind == "PTR":
             address = draw.choice(sorted(labels, key=labels.__getitem__))
             name, asked = labels[address], ipaddress.ip_address(address).reverse_pointer
