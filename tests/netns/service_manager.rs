@@ -54,16 +54,12 @@ impl Service {
         command
     }
 
-    /// The next message that is not for the file descriptor store.
     fn hears(&self) -> String {
-        loop {
-            let mut message = [0; 256];
-            let length = self.systemd.recv(&mut message).expect("a message");
-            let message = String::from_utf8_lossy(&message[..length]);
-            if !message.starts_with("FDSTORE") {
-                return message.trim().to_owned();
-            }
-        }
+        let mut message = [0; 256];
+        let length = self.systemd.recv(&mut message).expect("a message");
+        String::from_utf8_lossy(&message[..length])
+            .trim()
+            .to_owned()
     }
 
     /// Stops the agent, and returns its log.

@@ -60,7 +60,7 @@ const TESTS: &[Test] = tests![
     policies::a_job_connects_at_once_with_and_without_rules,
     policies::rules_that_do_less_than_they_say_are_named,
     names::bridges_and_our_networks_are_searched_in_one_order,
-    names::dockers_resolver_answers_while_the_agent_is_down,
+    names::all_names_resolve_while_the_agent_is_down,
     names::a_name_that_could_not_be_saved_is_reported_and_retried,
     failures::a_container_gets_its_service_although_that_cannot_be_saved,
     failures::an_attached_container_gets_its_network_once_that_is_back,

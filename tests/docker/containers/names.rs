@@ -127,7 +127,7 @@ pub(crate) fn bridges_and_our_networks_are_searched_in_one_order(scene: &Scene) 
     }
 }
 
-pub(crate) fn dockers_resolver_answers_while_the_agent_is_down(scene: &Scene) {
+pub(crate) fn all_names_resolve_while_the_agent_is_down(scene: &Scene) {
     scene.network("blue", "");
     scene.sh(A, "docker network create plain");
     let web = scene.run(A, "web", "--network plain");
@@ -139,15 +139,16 @@ pub(crate) fn dockers_resolver_answers_while_the_agent_is_down(scene: &Scene) {
 
     scene.sh(A, "systemctl stop overlay-agent");
     assert_eq!(shop.sh(ask), expected);
+    shop.finds("far", &far);
 
-    // systemd keeps the sockets for an agent that it starts again and again.
+    // systemd starts this agent again and again.
     scene.sh(A, "systemctl start overlay-agent");
     shop.finds("far", &far);
     scene.sh(
         A,
         "echo nonsense >>/etc/overlay/agent.yaml; systemctl kill --signal KILL --kill-whom main overlay-agent",
     );
-    shop.await_success("dig +tries=1 +timeout=1 web");
+    shop.finds("far", &far);
     assert_eq!(shop.sh(ask), expected);
 
     scene.sh(

@@ -5,10 +5,6 @@ use crate::{
     absent_agent::{NO_WATCHDOG, SIGNAL},
 };
 
-/// The number of sockets that systemd stores for containers. The agent's other descriptors are not named after a namespace's cookie.
-const STORED: &str =
-    "systemd-analyze fdstore overlay-agent.service | grep -E '^dns-[0-9a-f]+[tu] ' | wc -l";
-
 /// Runs a command in the task of a service.
 fn inside(service: &str) -> String {
     format!("docker exec $(docker ps --quiet --filter name={service})")
@@ -87,12 +83,8 @@ fn a_restart_hands_out_no_other_stacks_name(scene: &Scene) {
     let shop = inside("shop_db");
     deploy("shop");
     scene.await_success(A, &format!("{shop} getent hosts shop_db"));
-    // While no name has two owners, no query has to wait for a restart.
-    assert_eq!(scene.sh(A, &format!("sleep 3; {STORED}")), "0");
     deploy("blog");
     scene.await_success(A, &format!("{shop} getent hosts shop_db blog_db"));
-    // Each of the two tasks has two sockets.
-    scene.await_success(A, &format!("test $({STORED}) = 4"));
     let own = scene.sh(A, &format!("{shop} dig +short shop_db"));
 
     let answers = scene.sh(A, &format!(

@@ -87,7 +87,7 @@ fn a_kept_socket_returns_to_the_agent(scene: &Scene) {
     const LAST: &str = "docker logs --tail 1 proxy";
     scene.sh(A, &format!("docker run --detach --name proxy --network ours --entrypoint python3 box:1 -Sc '{PROXY}'"));
     scene.await_success(A, &format!("{LAST} | grep -x 2"));
-    scene.sh(A, STOP_AGENT);
+    scene.sh(A, &format!("{STOP_AGENT}; pkill --exact overlay-dns"));
     scene.await_success(A, &format!("{LAST} | grep -x 600"));
     scene.sh(A, "systemctl start overlay-docker.socket overlay-agent");
     scene.await_success(A, &format!("{LAST} | grep -x 2"));

@@ -30,7 +30,7 @@ fn the_hosts_outbound_policies_apply_to_what_containers_send_to_the_outside() {
 }
 
 #[test]
-fn dns_stops_with_the_agent_and_returns_with_it_while_traffic_goes_on() {
+fn dns_and_traffic_go_on_without_the_agent() {
     /// A query for the IPv4 address of `one`.
     const QUERY: &[u8] = b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x03one\0\0\x01\0\x01";
     let mut scene = Scene::new();
@@ -45,7 +45,7 @@ fn dns_stops_with_the_agent_and_returns_with_it_while_traffic_goes_on() {
     assert!(is_answered(TIMEOUT));
 
     scene.host.stop_agent().expect("stopped");
-    assert!(!is_answered(Duration::from_millis(500)));
+    assert!(is_answered(TIMEOUT));
     scene.exchange_all(guest.namespace()).expect("a way out");
 
     scene.host.start_agent().expect("started");

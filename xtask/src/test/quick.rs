@@ -56,6 +56,8 @@ pub(super) const FEATURES: &[&str] = &[
     "names_resolve_behind_a_containers_firewall",
     "a_container_finds_our_names_and_those_of_its_engine",
     "no_answer_waits_for_the_disk",
+    "dns_server::",
+    "all_aliases_resolve_on_another_node",
     // The agent and the command line.
     "no_ping_and_no_endpoint_is_lost",
     "the_timer_repairs",
@@ -80,7 +82,7 @@ pub(super) const FEATURES: &[&str] = &[
     "a_backup_replaces_a_lost_unlock_key",
     // Docker, its stacks and the package.
     "containers_of_two_hosts_reach_each_other_by_name",
-    "dockers_resolver_answers_while_the_agent_is_down",
+    "all_names_resolve_while_the_agent_is_down",
     "has_drawn_the_agents_port",
     "those_of_iptables_nft_are_replaced",
     "a_network_made_by_docker_comes_to_every_host",
@@ -105,6 +107,7 @@ pub(super) const FEATURES: &[&str] = &[
     "a_running_stack_moves_over_and_back",
     "usual::the_example_runs",
     "usual::policies_of_the_example",
+    "usual::names_get_dockers_answers",
     "the_tutorial_runs_as_written",
     "names_of_services_outlive_the_agent",
     "are_left_to_dockerd",
