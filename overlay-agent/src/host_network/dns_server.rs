@@ -11,12 +11,13 @@ use std::{
         unix::net::UnixStream,
     },
     path::{Path, PathBuf},
+    thread,
     time::Duration,
 };
 
 use nix::{
     sys::{
-        signal::{Signal, kill},
+        signal::{self, Signal},
         socket::{getsockopt, sockopt::PeerCredentials},
     },
     unistd::Pid,
@@ -24,11 +25,15 @@ use nix::{
 use overlay_dns::{Endpoint, Sockets};
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{OverlayAddress, chain};
+use rustix::thread::{Uid, set_thread_res_uid};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use socket2::{Socket, Type};
 use tracing::{debug, warn};
 
 use super::{channel, descriptors};
+
+/// The ID of the server's user and group.
+pub(crate) const NOBODY: u32 = 65_534;
 
 /// After this time without a byte, a server counts as hanging.
 const SILENCE: Duration = Duration::from_secs(2);
@@ -121,13 +126,21 @@ fn has_ended(mut server: &UnixStream) -> bool {
         .is_none_or(|error| error.kind() == io::ErrorKind::ConnectionReset)
 }
 
-fn kill_peer(server: &UnixStream) {
-    // The ID is 0 for a process that this one cannot see.
-    let killed = getsockopt(server, PeerCredentials).and_then(|peer| match peer.pid() {
-        0 => Err(nix::Error::ESRCH),
-        pid => kill(Pid::from_raw(pid), Signal::SIGKILL),
+/// Kills a server, and returns whether that was possible. The ID 0 stands for a process that this one cannot see.
+///
+/// The agent lacks `CAP_KILL`, so it borrows the server's user for one thread.
+pub(crate) fn kill(pid: u32) -> bool {
+    let killing = thread::spawn(move || {
+        // If this fails, the server could not change its user either.
+        let _is_root = set_thread_res_uid(Uid::from_raw(NOBODY), Uid::ROOT, Uid::ROOT);
+        pid != 0 && signal::kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL).is_ok()
     });
-    if killed.is_err() || !has_ended(server) {
+    killing.join().unwrap_or(false)
+}
+
+fn kill_peer(server: &UnixStream) {
+    let peer = getsockopt(server, PeerCredentials);
+    if !(peer.is_ok_and(|it| kill(it.pid().cast_unsigned())) && has_ended(server)) {
         warn!("could not end the DNS server; kill the process overlay-dns");
     }
 }

@@ -105,6 +105,13 @@ fn names_of_services_outlive_the_agent() {
         "test $(pgrep --count --uid 65534 --exact overlay-dns) = 1",
     );
 
+    // The agent may end a server that hangs, although that has another user.
+    scene.assert_no_lookup_fails_during("pkill --signal STOP --exact overlay-dns; sleep 2");
+    scene.await_success(
+        B,
+        "test $(pgrep --count --exact overlay-dns) = 1 && overlay doctor | grep 'after 1 restart'",
+    );
+
     // Without any server, Docker's resolver answers.
     scene.sh(
         B,

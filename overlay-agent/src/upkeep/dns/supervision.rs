@@ -28,7 +28,7 @@ use super::{
     update::{Report, Setup, Told},
 };
 use crate::{
-    host_network::{channel, helper},
+    host_network::{channel, dns_server, helper},
     log,
     shared::{Listener, Shared},
 };
@@ -77,7 +77,7 @@ pub(super) async fn run(shared: &Shared) {
         while replaced.try_join_next().is_some() {}
         replaced.spawn(async move {
             if timeout(GRACE, process.wait()).await.is_err() {
-                drop(process.kill().await);
+                process.id().map(dns_server::kill);
             }
         });
         sleep(RESTART_DELAY).await;
@@ -135,7 +135,7 @@ impl<'a> Server<'a> {
         server.set_timeout(START_TIMEOUT)?;
         let namespace = shared.dns_namespace.clone();
         if let Err(error) = server.exchange((setup, update), opened, namespace).await {
-            drop(server.process.kill().await);
+            server.process.id().map(dns_server::kill);
             return Err(error);
         }
         receipts.clear();

@@ -49,7 +49,7 @@ use super::update::{Report, Setup, Update};
 use crate::{
     host_network::{
         channel,
-        dns_server::{self, Place, Request},
+        dns_server::{self, NOBODY, Place, Request},
     },
     log,
 };
@@ -58,9 +58,6 @@ use crate::{
 pub const DNS_SERVER: &str = "dns-server";
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
-
-/// The ID of the user and the group `nobody`.
-const NOBODY: u32 = 65_534;
 
 /// The most threads that wait for the opener. A new server needs a socket for each container that asks.
 const OPENING: usize = 16;

@@ -110,7 +110,7 @@ async fn ask() {
     tasks.spawn(async move {
         listening
             .answer(&responder, &CancellationToken::new())
-            .await
+            .await;
     });
 
     let directory = tempfile::tempdir().unwrap();
