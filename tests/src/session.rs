@@ -261,6 +261,7 @@ fn clear(name: &str) -> Result<()> {
     let namespaces = namespace::list(&namespace_prefix(name))?;
     let mut failures = Vec::new();
     failures.extend(crate::nginx::kill_all(&directory).err());
+    failures.extend(kill_dns_servers(&directory).err());
     failures.extend(kill_inside(&namespaces).err());
     failures.extend(unmount_below(&directory).err());
     for namespace in &namespaces {
@@ -279,6 +280,20 @@ fn clear(name: &str) -> Result<()> {
         .map(|failure| format!("{failure:#}"))
         .collect();
     bail!("{}", list.join("; "))
+}
+
+/// A DNS server outlives its agent, and its namespace may have lost its name by now. Its opener ends with it.
+fn kill_dns_servers(directory: &Path) -> Result<()> {
+    let run_dir = format!("\0--run-dir\0{}/", directory.display());
+    let is_ours = |process: &Path| {
+        fs::read_to_string(process.join("cmdline"))
+            .is_ok_and(|it| it.contains("\0dns-server\0") && it.contains(&run_dir))
+    };
+    for pid in crate::process::find(is_ours)? {
+        // It may have ended since the listing.
+        drop(signal(pid, Signal::SIGKILL));
+    }
+    Ok(())
 }
 
 fn kill_inside(namespaces: &[String]) -> Result<()> {

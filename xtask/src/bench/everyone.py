@@ -8,8 +8,8 @@ import os
 import pathlib
 import selectors
 import socket
+import subprocess
 import sys
-import threading
 import time
 
 PATIENCE = 5
@@ -24,19 +24,21 @@ def resolve() -> None:
         resolver.sendto(query[:2] + b"\x81\x80\0\1\0\1\0\0\0\0" + question + record, asker)
 
 
-def client_in(path: pathlib.Path) -> socket.socket | None:
-    with path.open() as namespace:
-        os.setns(namespace.fileno(), os.CLONE_NEWNET)
-    # The kernel writes 127.0.0.11 like this.
-    if "0B00007F" not in pathlib.Path("/proc/thread-self/net/udp").read_text():
-        return None
-    return socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+def client_in(namespace: pathlib.Path) -> socket.socket:
+    """The image's Python cannot change its namespace, so a child makes the socket."""
+    make = "import socket; made = socket.socket(type=socket.SOCK_DGRAM); socket.send_fds(socket.socket(fileno=0), [b'.'], [made.fileno()])"
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        subprocess.run(["nsenter", f"--net={namespace}", "python3", "-S", "-c", make], stdin=theirs, check=True)
+        return socket.socket(fileno=socket.recv_fds(ours, 1, 1)[1][0])
 
 
 resolver = socket.socket(type=socket.SOCK_DGRAM)
 resolver.bind((sys.argv[1], 53))
-threading.Thread(target=resolve, daemon=True).start()
-clients = [client for path in pathlib.Path("/netns").iterdir() if (client := client_in(path))]
+if os.fork() == 0:
+    resolve()
+# Docker names the namespaces of containers by hexadecimal digits, and its own by words.
+clients = [client_in(path) for path in pathlib.Path("/netns").glob("[0-9a-f]" * 12)]
 selector = selectors.DefaultSelector()
 for client in clients:
     selector.register(client, selectors.EVENT_READ)

@@ -338,12 +338,12 @@ impl DenseHost {
         let mut add = |metric: &str, unit, value| report.add(OURS, &case, metric, unit, value);
         files::write(&self.hosts.shared("everyone.py"), EVERYONE)?;
         let start = format!(
-            "docker run --detach --name everyone --privileged --network host --ulimit nofile=65536 \
+            "docker run --detach --name everyone --privileged --network host --ulimit nofile=8192 \
                 --volume /run/docker/netns:/netns --volume /share:/share {IMAGE} python3 -S /share/everyone.py {RESOLVER}"
         );
         self.hosts.sh(0, &start)?;
         self.hosts
-            .await_success(0, "docker exec everyone test -e /started")?;
+            .await_success_within(STARTED, 0, "docker exec everyone test -e /started")?;
         self.hosts.sh(0, ABSENCES)?;
         for name in ["overlay-dns", "overlay-opener"] {
             let pid = self
