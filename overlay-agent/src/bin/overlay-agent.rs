@@ -14,7 +14,6 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use clap::{CommandFactory as _, Parser, Subcommand, error::ErrorKind};
-use mimalloc::MiMalloc;
 use nix::sys::{
     prctl,
     resource::{Resource, setrlimit},
@@ -31,10 +30,6 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 use tokio_util::sync::CancellationToken;
-
-/// musl's allocator maps and unmaps memory even for small objects, and all threads share its lock. That took a fifth of the agent's CPU time.
-#[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// Run the overlay agent on this node
 ///
@@ -131,8 +126,6 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    // With a delay, an idle agent would keep the memory that it has needed to load the programs.
-    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0);
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => return wrong_usage(&error),

@@ -43,9 +43,6 @@ const FLAGS: [&str; 5] = [
 /// `BTreeMap` has a copy of them.
 const LIBRARY_FEATURES: &str = "backtrace,panic-unwind,optimize_for_size";
 
-/// On amd64, GCC counts bits with a function of libgcc, which is not linked. mimalloc has one of its own.
-const MIMALLOC_DEFINES: &str = "__builtin_popcountl=_mi_popcount_generic";
-
 /// The compiler and the libraries for one architecture.
 #[derive(Debug)]
 pub(crate) struct Musl {
@@ -122,7 +119,6 @@ impl Musl {
             .arg(workspace::target_dir(DIRECTORY))
             .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"))
             .env(format!("CC_{target}"), compiler)
-            .env("MIMALLOC_DEFINES", MIMALLOC_DEFINES)
             .env(
                 "C_INCLUDE_PATH",
                 of_musl(self.architecture, &self.root, "include"),

@@ -51,18 +51,6 @@ impl Crate {
         format!("{} v{}", self.name, self.version)
     }
 
-    /// A crate that only wraps a C library may keep the licence in the folder with that library's source.
-    fn licence_files(&self) -> Result<Vec<PathBuf>> {
-        let directory = self.manifest_path.parent().unwrap_or(Path::new("."));
-        let mut found = licence_files(directory)?;
-        if self.name.ends_with("-sys") {
-            for folder in files::list(directory)?.iter().filter(|it| it.is_dir()) {
-                found.extend(licence_files(folder)?);
-            }
-        }
-        Ok(found)
-    }
-
     fn summary(&self) -> String {
         let license = self.license.as_deref().unwrap_or("see its text below");
         let mut summary = format!("{}: {license}", self.title());
@@ -88,7 +76,8 @@ pub(super) fn of_programs(musl: &Musl) -> Result<String> {
     }
     for library in linked()? {
         summaries.push(library.summary());
-        for file in library.licence_files()? {
+        let directory = library.manifest_path.parent().unwrap_or(Path::new("."));
+        for file in licence_files(directory)? {
             let users = texts.entry(files::read(&file)?).or_default();
             users.insert(library.title());
         }
@@ -161,12 +150,8 @@ mod tests {
         }
         let foca = named("foca").expect("foca").summary();
         assert!(foca.contains("; source code: https://"), "{foca}");
-        for (name, text) in [
-            ("ring", "LICENSE-BoringSSL"),
-            ("libmimalloc-sys", "mimalloc/LICENSE"),
-        ] {
-            let texts = named(name).expect(name).licence_files().expect("files");
-            assert!(texts.iter().any(|file| file.ends_with(text)), "{name}");
-        }
+        let ring = named("ring").expect("ring").manifest_path.parent();
+        let texts = licence_files(ring.expect("a directory")).expect("files");
+        assert!(texts.iter().any(|file| file.ends_with("LICENSE-BoringSSL")));
     }
 }
