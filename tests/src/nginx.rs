@@ -139,14 +139,7 @@ impl Nginx {
 /// Kills the tasks whose files are in a session's `directory`. Their namespaces have no names, so they would outlive the session.
 pub(crate) fn kill_all(directory: &Path) -> Result<()> {
     let prefix = format!("\0-c\0{}/nginx-", directory.display());
-    let is_ours = |process: &Path| {
-        fs::read_to_string(process.join("cmdline")).is_ok_and(|it| it.contains(&prefix))
-    };
-    for pid in process::find(is_ours)? {
-        // It may have ended since the listing.
-        drop(process::signal(pid, Signal::SIGKILL));
-    }
-    Ok(())
+    process::kill_by_command(&[&prefix])
 }
 
 fn read_line(line: &str) -> Result<Request> {

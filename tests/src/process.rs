@@ -56,6 +56,19 @@ pub fn feed(command: &mut Command, input: &str) -> Result<String> {
     succeeded(command, finished)
 }
 
+/// Kills the processes whose command line has all `parts`. A NUL ends each argument there.
+pub(crate) fn kill_by_command(parts: &[&str]) -> Result<()> {
+    let is_wanted = |process: &Path| {
+        fs::read_to_string(process.join("cmdline"))
+            .is_ok_and(|line| parts.iter().all(|part| line.contains(part)))
+    };
+    for pid in find(is_wanted)? {
+        // It may have ended since the listing.
+        drop(signal(pid, Signal::SIGKILL));
+    }
+    Ok(())
+}
+
 /// The processes of this machine whose directory in `/proc` satisfies `is_wanted`. A process can end at any time, and its directory
 /// with it.
 pub(crate) fn find(is_wanted: impl Fn(&Path) -> bool) -> Result<Vec<u32>> {

@@ -285,15 +285,7 @@ fn clear(name: &str) -> Result<()> {
 /// A DNS server outlives its agent, and its namespace may have lost its name by now. Its opener ends with it.
 fn kill_dns_servers(directory: &Path) -> Result<()> {
     let run_dir = format!("\0--run-dir\0{}/", directory.display());
-    let is_ours = |process: &Path| {
-        fs::read_to_string(process.join("cmdline"))
-            .is_ok_and(|it| it.contains("\0dns-server\0") && it.contains(&run_dir))
-    };
-    for pid in crate::process::find(is_ours)? {
-        // It may have ended since the listing.
-        drop(signal(pid, Signal::SIGKILL));
-    }
-    Ok(())
+    crate::process::kill_by_command(&["\0dns-server\0", &run_dir])
 }
 
 fn kill_inside(namespaces: &[String]) -> Result<()> {
