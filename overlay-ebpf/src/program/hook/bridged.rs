@@ -46,8 +46,7 @@ pub(crate) struct Slots {
 /// The verdict for a container's packet if it is a reply to the client of a published port. No rule applies to those.
 #[inline(always)]
 pub(crate) fn take_reply(frame: &mut TcFrame, slots: &mut Slots) -> Result<Verdict, Reason> {
-    to_container::pull_headers(frame);
-    if frame.0.mark() == MARK_REFUSAL || !is_unicast_ip(frame) {
+    if !may_be_reply(frame) {
         return Ok(Verdict::PASS);
     }
     let (length, verdict) = (frame.0.length(), slots.verdict.set(Verdict::PASS));
@@ -57,6 +56,14 @@ pub(crate) fn take_reply(frame: &mut TcFrame, slots: &mut Slots) -> Result<Verdi
         traffic::count_sent_by(frame, endpoint, length);
     }
     Ok(*verdict)
+}
+
+/// Inlined, its outcomes would stay in the caller's registers, and the verifier of Linux 6.1 would check the search for each.
+#[inline(never)]
+fn may_be_reply(frame: &mut TcFrame) -> bool {
+    barrier();
+    to_container::pull_headers(frame);
+    frame.0.mark() != MARK_REFUSAL && is_unicast_ip(frame)
 }
 
 /// `hook` is one of the two of a bridge port.
