@@ -72,6 +72,10 @@ pub(crate) fn socket_path(run_dir: &Path) -> PathBuf {
     run_dir.join("dns.sock")
 }
 
+pub(crate) fn is_running(run_dir: &Path) -> bool {
+    UnixStream::connect(socket_path(run_dir)).is_ok()
+}
+
 /// `None` if no server runs.
 pub(crate) fn request(run_dir: &Path, request: Request) -> Option<UnixStream> {
     let stream = UnixStream::connect(socket_path(run_dir)).ok()?;

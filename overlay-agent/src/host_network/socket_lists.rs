@@ -1,12 +1,17 @@
 //! The kernel's lists of a network namespace's sockets.
 
 use std::{
-    fs,
+    fs::{self, File},
+    io::Read as _,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
 /// The calling thread's namespace; `/proc/self` shows that of the main thread.
 const LISTS: &str = "/proc/thread-self/net";
+
+/// The kernel fills a page with whole lines for each read. So a shorter part of a list is its last.
+const PAGE: usize = 4096;
+const LONGEST_LINE: usize = 256;
 
 /// A list of the calling thread's namespace, such as `tcp6`; empty if there is none.
 pub(crate) fn read(name: &str) -> String {
@@ -20,7 +25,18 @@ pub(crate) fn read(name: &str) -> String {
     if matches!(name, "tcp6" | "udp6") && is_empty(file("sockstat6")) {
         return String::new();
     }
-    file(name)
+    let Ok(mut list) = File::open(format!("{LISTS}/{name}")) else {
+        return String::new();
+    };
+    // Each read walks that table again, also one that only finds the end.
+    let (mut text, mut part) = (String::new(), [0; PAGE]);
+    loop {
+        let length = list.read(&mut part).unwrap_or(0);
+        text.push_str(&String::from_utf8_lossy(&part[..length]));
+        if length < PAGE - LONGEST_LINE {
+            return text;
+        }
+    }
 }
 
 /// The number of bound UDP sockets in the calling thread's namespace. That is much cheaper than their list.

@@ -139,7 +139,7 @@ async fn listen(
             Err(error) => {
                 let reason = Some(reason(address, &error));
                 if reported != reason {
-                    warn!(reason, "could not start the DNS server; retrying");
+                    warn!(reason, "could not listen for DNS queries; retrying");
                     report(reason.clone());
                     reported = reason;
                 }

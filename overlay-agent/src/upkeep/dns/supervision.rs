@@ -129,6 +129,7 @@ impl<'a> Server<'a> {
             addresses: settings.addresses.clone(),
             upstream: settings.upstream.clone(),
             ttl_s: settings.ttl_s,
+            is_first: shared.names.server.lock().restarts == 0,
         };
         receipts.append(&mut shared.names.receipts.lock());
         let (update, opened) = server.told.catch_up(shared);

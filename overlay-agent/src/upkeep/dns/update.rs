@@ -24,6 +24,8 @@ pub(super) struct Setup {
     pub(super) addresses: Vec<IpAddr>,
     pub(super) upstream: Vec<SocketAddr>,
     pub(super) ttl_s: u32,
+    /// Whether it is this agent's first server. Any other replaces one that does not answer.
+    pub(super) is_first: bool,
 }
 
 /// What has changed since the last update.

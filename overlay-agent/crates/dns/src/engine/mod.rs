@@ -45,7 +45,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a relay is used, or it is remembered that a namespace has no resolver. A relay keeps its namespace alive.
 const LIFETIME: Duration = Duration::from_secs(2);
 
-/// The same for Docker's containers, whose endpoints do not wait for the end of the namespace.
+/// The endpoints of Docker's containers do not wait for the end of the namespace. So their relays stay until they have been idle
+/// for this long.
 const DOCKERS_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Far longer than a resolver takes to answer from its memory, and the same on an overloaded host.
@@ -68,14 +69,21 @@ pub trait EngineSockets: Debug + Send + Sync + 'static {
     fn way_out(&self, namespace: NamespaceId) -> io::Result<(TcpSocket, SocketAddr)>;
 }
 
-/// Holds `None` if the namespace has no resolver.
-type Slot = Arc<OnceCell<Option<Relay>>>;
+#[derive(Debug, Default)]
+struct Slot {
+    /// `None` if the namespace has no resolver.
+    relay: OnceCell<Option<Relay>>,
+    /// Since the last look at its lifetime.
+    is_used: AtomicBool,
+}
+
+type Slots = Mutex<BTreeMap<NamespaceId, Arc<Slot>>>;
 
 /// The engines' resolvers.
 #[derive(Debug)]
 pub(super) struct Engines {
     sockets: Arc<dyn EngineSockets>,
-    slots: Arc<Mutex<BTreeMap<NamespaceId, Slot>>>,
+    slots: Arc<Slots>,
     /// The tasks that end their lifetimes.
     timers: Mutex<JoinSet<()>>,
     waiting: Arc<Waiting>,
@@ -121,7 +129,7 @@ impl Engines {
         question: &Question,
     ) -> io::Result<Option<Vec<u8>>> {
         let slot = self.slot(client);
-        let Some(relay) = slot.get_or_try_init(|| self.open(client)).await? else {
+        let Some(relay) = slot.relay.get_or_try_init(|| self.open(client)).await? else {
             return Ok(None);
         };
         let namespace = client.namespace;
@@ -218,27 +226,34 @@ impl Engines {
         )
     }
 
-    fn slot(&self, client: &DnsClient) -> Slot {
+    fn slot(&self, client: &DnsClient) -> Arc<Slot> {
         let (namespace, mut slots) = (client.namespace, self.slots.lock());
-        let slot = slots.entry(namespace).or_insert_with(|| {
-            let lifetime = if client.is_dockers {
-                DOCKERS_LIFETIME
-            } else {
-                LIFETIME
-            };
-            let slot = Slot::default();
-            let (slots, expiring) = (Arc::clone(&self.slots), Arc::downgrade(&slot));
-            let mut timers = self.timers.lock();
-            while timers.try_join_next().is_some() {}
-            timers.spawn(async move {
+        if let Some(slot) = slots.get(&namespace) {
+            slot.is_used.store(client.is_dockers, Ordering::Relaxed);
+            return Arc::clone(slot);
+        }
+        let lifetime = if client.is_dockers {
+            DOCKERS_LIFETIME
+        } else {
+            LIFETIME
+        };
+        let slot = Arc::<Slot>::default();
+        slots.insert(namespace, Arc::clone(&slot));
+        let (slots, expiring) = (Arc::clone(&self.slots), Arc::downgrade(&slot));
+        let mut timers = self.timers.lock();
+        while timers.try_join_next().is_some() {}
+        timers.spawn(async move {
+            loop {
                 sleep(lifetime).await;
-                if let Some(slot) = expiring.upgrade() {
-                    forget(&slots, namespace, &slot);
+                let Some(slot) = expiring.upgrade() else {
+                    return;
+                };
+                if !slot.is_used.swap(false, Ordering::Relaxed) {
+                    return forget(&slots, namespace, &slot);
                 }
-            });
-            slot
+            }
         });
-        Arc::clone(slot)
+        slot
     }
 
     async fn open(&self, client: &DnsClient) -> io::Result<Option<Relay>> {
@@ -263,7 +278,7 @@ impl Engines {
 }
 
 /// Later queries get a new relay. This one ends with its last query.
-fn forget(slots: &Mutex<BTreeMap<NamespaceId, Slot>>, namespace: NamespaceId, slot: &Slot) {
+fn forget(slots: &Slots, namespace: NamespaceId, slot: &Arc<Slot>) {
     let mut slots = slots.lock();
     let present = slots.get(&namespace);
     if present.is_some_and(|present| Arc::ptr_eq(present, slot)) {

@@ -11,7 +11,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_dns::{DnsClient, DnsClients, EngineSockets, Source, Zone};
 use overlay_model::{Attachment, NamespaceId, Vni};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use socket2::Socket;
 use tokio::{net::TcpSocket, sync::watch};
 
@@ -25,11 +25,35 @@ use crate::shared::Directory;
 /// Generous for a connection within one namespace.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The longest time for which a new server prepares sockets. Changes of names wait meanwhile.
+const PREPARING: Duration = Duration::from_secs(3);
+
+/// Sockets for the resolvers of containers that have not asked this server yet, and the resolvers' addresses.
+pub(super) type Prepared = BTreeMap<NamespaceId, (Socket, SocketAddr)>;
+
+/// Opens sockets in Docker's containers while the earlier server still answers. On a dense host, the first queries for outside
+/// names would otherwise wait for the opener for seconds.
+pub(super) fn prepare<'a>(
+    opener: &Opener,
+    endpoints: impl Iterator<Item = &'a Arc<Attachment>>,
+) -> Prepared {
+    let dockers = endpoints.filter(|it| it.is_dockers);
+    let paths: BTreeMap<_, _> = dockers.map(|it| (it.namespace, &it.netns)).collect();
+    let begun = Instant::now();
+    (paths.into_iter())
+        .take_while(|_| begun.elapsed() < PREPARING)
+        .filter_map(|(id, path)| {
+            Some((id, opener.open(path.clone(), id, Purpose::Datagrams).ok()??))
+        })
+        .collect()
+}
+
 #[derive(Debug)]
 pub(super) struct Containers {
     zone: watch::Receiver<Arc<Zone>>,
     known: RwLock<Known>,
     opener: Opener,
+    pub(super) prepared: Mutex<Prepared>,
 }
 
 #[derive(Debug, Default)]
@@ -41,11 +65,16 @@ struct Known {
 }
 
 impl Containers {
-    pub(super) fn new(zone: watch::Receiver<Arc<Zone>>, opener: Opener) -> Self {
+    pub(super) fn new(
+        zone: watch::Receiver<Arc<Zone>>,
+        opener: Opener,
+        prepared: Prepared,
+    ) -> Self {
         Self {
             zone,
             known: RwLock::default(),
             opener,
+            prepared: prepared.into(),
         }
     }
 
@@ -107,7 +136,11 @@ impl DnsClients for Containers {
 
 impl EngineSockets for Containers {
     fn datagrams(&self, namespace: NamespaceId) -> io::Result<Option<UdpSocket>> {
-        let Some((socket, resolver)) = self.open(namespace, Purpose::Datagrams)? else {
+        let mut opened = self.prepared.lock().remove(&namespace);
+        if opened.is_none() {
+            opened = self.open(namespace, Purpose::Datagrams)?;
+        }
+        let Some((socket, resolver)) = opened else {
             return Ok(None);
         };
         socket.connect(&resolver.into())?;

@@ -35,7 +35,7 @@ use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities};
 use tokio::{
     runtime::{self, Handle},
     sync::watch,
-    time::timeout,
+    time::{sleep, timeout},
 };
 use tokio_util::{
     sync::CancellationToken,
@@ -44,7 +44,10 @@ use tokio_util::{
 use tracing::{debug, warn};
 
 pub use self::opener::{DNS_OPENER, open_for_dns_server};
-use self::{containers::Containers, opener::Opener};
+use self::{
+    containers::{Containers, Prepared},
+    opener::Opener,
+};
 use super::update::{Report, Setup, Update};
 use crate::{
     host_network::{
@@ -59,8 +62,11 @@ pub const DNS_SERVER: &str = "dns-server";
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// The most threads that wait for the opener. A new server needs a socket for each container that asks.
+/// The most threads that wait for the opener.
 const OPENING: usize = 16;
+
+/// How long a prepared socket waits for its container's first query. It keeps the container's namespace alive.
+const PREPARED_FOR: Duration = Duration::from_secs(10);
 
 /// How long a retired server may take for its last answers. Docker's resolver gives up within this time.
 const LINGER: Duration = Duration::from_secs(30);
@@ -96,6 +102,11 @@ pub fn serve_dns(run_dir: &Path) -> Result<()> {
     let retired = CancellationToken::new();
     let (opener, mut opening) =
         Opener::start(run_dir, retired.clone()).context("could not start overlay-opener")?;
+    let prepared = if setup.is_first && dns_server::is_running(run_dir) {
+        containers::prepare(&opener, first.endpoints.iter().flat_map(|(_, it)| it))
+    } else {
+        Prepared::new()
+    };
     let requests = succeed(run_dir).context("could not open the DNS server's socket")?;
     // Before any thread is started: each has capabilities of its own.
     drop_privileges().context("could not drop the DNS server's privileges")?;
@@ -108,7 +119,7 @@ pub fn serve_dns(run_dir: &Path) -> Result<()> {
     thread::spawn(|| watcher.run());
     let (zone, names) = watch::channel(Arc::default());
     let (containers, counters) = (
-        Arc::new(Containers::new(names.clone(), opener)),
+        Arc::new(Containers::new(names.clone(), opener, prepared)),
         Arc::default(),
     );
     let responder = Responder::new(
@@ -132,6 +143,11 @@ pub fn serve_dns(run_dir: &Path) -> Result<()> {
         retired: retired.clone(),
     });
     server.apply(first, descriptors)?;
+    let containers = Arc::clone(&server.containers);
+    runtime.spawn(async move {
+        sleep(PREPARED_FOR).await;
+        containers.prepared.lock().clear();
+    });
 
     let (own, stream) = (Arc::clone(&server), Arc::clone(&agent));
     thread::spawn(move || own.follow(&stream));

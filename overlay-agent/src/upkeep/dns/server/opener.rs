@@ -118,7 +118,7 @@ pub fn open_for_dns_server(run_dir: &Path) -> anyhow::Result<()> {
         drop(channel::send(&server, &reply, descriptor.as_slice()));
     }
     thread::sleep(CLOSING_TIME);
-    if UnixStream::connect(dns_server::socket_path(run_dir)).is_err() {
+    if !dns_server::is_running(run_dir) {
         release_clients();
     }
     Ok(())
