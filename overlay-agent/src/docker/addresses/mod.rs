@@ -260,7 +260,7 @@ impl Addresses {
     }
 
     fn network_with(&self, subnet: IpNet) -> Option<ClusterNetwork> {
-        let has_it = |known: &ClusterNetwork| known.network.subnets.contains(&subnet);
+        let has_it = |it: &ClusterNetwork| !it.ingress && it.network.subnets.contains(&subnet);
         self.agent.networks_where(has_it).into_iter().next()
     }
 }

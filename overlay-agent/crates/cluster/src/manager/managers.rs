@@ -32,6 +32,9 @@ use crate::{
 /// How long a watcher waits for a manager that is behind the watcher's index.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
+/// The first generation of commands in which the ingress network may overlap another.
+const OVERLAPPING_INGRESS: u32 = 9;
+
 impl Manager {
     /// Proposes a change to the managers. Only the leader can.
     pub(super) async fn propose(
@@ -49,16 +52,14 @@ impl Manager {
         change: Change,
         now: u64,
     ) -> Result<(u64, Reply), ServerError> {
-        let vips = self
-            .consensus
-            .with_state(|state| state.preferred_vips(&change, now));
-        let has_dnsrr_ports =
-            (self.consensus).with_state(|state| state.may_have_dnsrr_ports(&change));
+        let command = (self.consensus).with_state(|it| Command::of_leader(id, now, change, it));
+        let Command::V1(request) = &command;
         // An outdated manager gets the log until it is upgraded or removed, and would apply these differently.
-        if has_dnsrr_ports || change.needs_new_rules() || !vips.is_empty() {
+        if request.overlaps_ingress {
+            self.check_all_know(OVERLAPPING_INGRESS)?;
+        } else if request.has_dnsrr_ports || request.has_new_rules || !request.vips.is_empty() {
             self.check_all_know(OLDEST_COMMANDS)?;
         }
-        let command = Command::with_vips(id, now, change, vips).with_dnsrr_ports(has_dnsrr_ports);
         let (index, reply) = self
             .consensus
             .propose(command)

@@ -31,7 +31,7 @@ const TIMEOUT: &str = "overlay-timeout-ms";
 
 /// The generation of commands in the managers' log. A manager that does not understand a command stops, so one of a newer
 /// generation may only be proposed when all managers know it.
-pub const COMMANDS: u32 = 8;
+pub const COMMANDS: u32 = 9;
 
 /// The oldest release whose nodes work with those of this one, and from which a running node can be upgraded.
 pub const OLDEST_RELEASE: &str = "0.7.0";

@@ -12,7 +12,7 @@ use overlay_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{CreateService, Family, Pool, Secret, ServiceEdit, Times};
+use super::{CreateService, Family, Pool, Secret, ServiceEdit, State, Times};
 
 /// An entry of the log. A new format gets a new variant; old variants stay because they are on disks.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -39,6 +39,9 @@ pub struct Request {
     /// Whether a service with `dnsrr` may have ports in the routing mesh. Releases before 0.7.0 refuse that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_dnsrr_ports: bool,
+    /// Whether the ingress network and a network of Docker Swarm may overlap. Releases before 0.8.0 refuse that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overlaps_ingress: bool,
 }
 
 impl Command {
@@ -56,15 +59,17 @@ impl Command {
             change,
             vips,
             has_dnsrr_ports: false,
+            overlaps_ingress: false,
         })
     }
 
-    /// Sets [`Request::has_dnsrr_ports`].
-    #[must_use]
-    pub fn with_dnsrr_ports(self, has_dnsrr_ports: bool) -> Self {
-        let Self::V1(request) = self;
+    /// The entry with which a leader proposes a change in this state.
+    pub fn of_leader(id: u128, at: u64, change: Change, state: &State) -> Self {
+        let vips = state.preferred_vips(&change, at);
+        let Self::V1(request) = Self::with_vips(id, at, change, vips);
         Self::V1(Request {
-            has_dnsrr_ports,
+            has_dnsrr_ports: state.may_have_dnsrr_ports(&request.change),
+            overlaps_ingress: state.overlaps_ingress(&request.change),
             ..request
         })
     }

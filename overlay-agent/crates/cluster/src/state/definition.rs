@@ -4,19 +4,39 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use overlay_model::{
-    ClusterNetwork, Network,
+    ClusterNetwork, ClusterService, Network,
     subnet::{first_host, longest_prefix, not_a_host, overlap, unfit_for_containers},
 };
 
-use super::{ChangeRefusal, Cluster, CreateNetwork, Family, options, pool};
+use super::{
+    Change, ChangeRefusal, Cluster, CreateNetwork, Family, State, entry::Entry, options, pool,
+};
 
-/// The network that `spec` asks for; `created` is in seconds since 1970.
+impl State {
+    /// Whether a change creates a network that overlaps one with which it [may share addresses](may_overlap).
+    pub(super) fn overlaps_ingress(&self, change: &Change) -> bool {
+        let (Change::CreateNetwork(spec), Some(cluster)) = (change, &self.cluster) else {
+            return false;
+        };
+        let others = cluster.networks.subnets();
+        let mut shared = others.filter(|(_, other)| may_overlap(spec, other));
+        shared.any(|(other, _)| spec.subnets.iter().any(|net| overlap(*net, other)))
+    }
+}
+
+/// Docker Swarm does not know the ingress network, and may give its subnet to another. No container is on both.
+fn may_overlap(spec: &CreateNetwork, other: &ClusterNetwork) -> bool {
+    spec.ingress && other.docker_network().is_some()
+        || other.ingress && spec.labels.contains_key(ClusterService::OF_DOCKER)
+}
+
+/// The network that `spec` asks for.
 pub(super) fn define(
     spec: &CreateNetwork,
     cluster: &Cluster,
-    created: u64,
+    entry: &Entry,
 ) -> Result<ClusterNetwork, ChangeRefusal> {
-    check_given(spec, cluster)?;
+    check_given(spec, cluster, entry)?;
     let subnets = with_pools(spec, cluster)?;
     let gateways = gateways(&spec.gateways, &subnets)?;
     check_ranges(&spec.ranges, &subnets)?;
@@ -42,11 +62,15 @@ pub(super) fn define(
         ingress: spec.ingress,
         labels: spec.labels.clone(),
         options: spec.options.clone(),
-        created,
+        created: entry.at,
     })
 }
 
-fn check_given(spec: &CreateNetwork, cluster: &Cluster) -> Result<(), ChangeRefusal> {
+fn check_given(
+    spec: &CreateNetwork,
+    cluster: &Cluster,
+    entry: &Entry,
+) -> Result<(), ChangeRefusal> {
     for (position, net) in spec.subnets.iter().copied().enumerate() {
         if net != net.trunc() {
             return Err(ChangeRefusal::HostBits { net });
@@ -63,12 +87,13 @@ fn check_given(spec: &CreateNetwork, cluster: &Cluster) -> Result<(), ChangeRefu
         if let Some(other) = before.find(|other| overlap(net, *other)) {
             return Err(ChangeRefusal::SubnetsOverlap { net, other });
         }
-        let mut taken = cluster.networks.subnets();
+        let all = cluster.networks.subnets();
+        let mut taken = all.filter(|(_, it)| !(entry.overlaps_ingress && may_overlap(spec, it)));
         if let Some((other, network)) = taken.find(|(other, _)| overlap(net, *other)) {
             return Err(ChangeRefusal::SubnetTaken {
                 net,
                 other,
-                network: network.to_owned(),
+                network: network.network.name.clone(),
             });
         }
         if let Some(route) = host_routes(spec).find(|route| overlap(net, *route)) {

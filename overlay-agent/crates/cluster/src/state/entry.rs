@@ -8,6 +8,7 @@ use super::history::Touch;
 
 /// Its context, and what it has changed so far in the nodes' view.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Entry {
     /// Its position in the log.
     pub(super) index: u64,
@@ -19,6 +20,8 @@ pub(super) struct Entry {
     pub(super) has_former_rules: bool,
     /// See `Request::has_dnsrr_ports`.
     pub(super) has_dnsrr_ports: bool,
+    /// See `Request::overlaps_ingress`.
+    pub(super) overlaps_ingress: bool,
     pub(super) touched: Vec<Touch>,
     /// Whether earlier views can no longer be updated by changes.
     pub(super) breaks_history: bool,
@@ -32,6 +35,7 @@ impl Entry {
             vips: BTreeMap::new(),
             has_former_rules: false,
             has_dnsrr_ports: false,
+            overlaps_ingress: false,
             touched: Vec::new(),
             breaks_history: false,
         }

@@ -129,6 +129,7 @@ impl State {
             vips: request.vips,
             has_former_rules: !request.has_new_rules && request.change.needs_new_rules(),
             has_dnsrr_ports: request.has_dnsrr_ports,
+            overlaps_ingress: request.overlaps_ingress,
             ..Entry::new(index, request.at)
         };
         let answer = self.change(&mut entry, request.change);

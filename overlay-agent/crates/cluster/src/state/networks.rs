@@ -79,14 +79,11 @@ impl Networks {
             .ok_or_else(|| no_network(id.to_string()))
     }
 
-    /// Every subnet, with the name of its network.
-    pub(super) fn subnets(&self) -> impl Iterator<Item = (IpNet, &str)> {
+    /// Every subnet, with its network.
+    pub(super) fn subnets(&self) -> impl Iterator<Item = (IpNet, &ClusterNetwork)> {
         self.records.values().flat_map(|record| {
-            let network = &record.network.network;
-            network
-                .subnets
-                .iter()
-                .map(|subnet| (*subnet, network.name.as_str()))
+            let subnets = record.network.network.subnets.iter();
+            subnets.map(|subnet| (*subnet, &record.network))
         })
     }
 
@@ -160,7 +157,7 @@ impl Cluster {
         spec: &CreateNetwork,
     ) -> Result<Reply, ChangeRefusal> {
         self.check_names(spec)?;
-        let network = definition::define(spec, self, entry.at)?;
+        let network = definition::define(spec, self, entry)?;
         let leases = LeaseTable::new(&network, &spec.kept);
         let (id, vni) = (network.id, network.network.vni);
         self.had_ingress |= network.ingress;

@@ -1,9 +1,11 @@
-//! What copies of the state leave out because Docker Swarm has it.
+//! What differs for the networks and services of Docker Swarm.
 
 use overlay_model::ClusterService;
 
-use super::world::{World, give_back, lease_address, net, network_spec, service, service_spec};
-use crate::state::{Change, ServiceEdit, ViewDelta};
+use super::world::{
+    INGRESS, World, give_back, id, lease_address, net, network_spec, service, service_spec,
+};
+use crate::state::{Change, Command, CreateNetwork, ServiceEdit, ViewDelta};
 
 /// Network 1 and service 1 are Docker's, and those with the number 2 are not.
 fn world() -> World {
@@ -89,4 +91,38 @@ fn a_service_that_is_left_out_leaves_no_trace() {
     world.serve(service_spec(3, "new", &[1]));
 
     assert_eq!(copy(&world), before);
+}
+
+#[test]
+fn only_a_network_of_docker_may_have_the_subnet_of_the_ingress_network() {
+    let mut world = World::with_ingress(1);
+    let ingress = world.state.find_network("ingress").unwrap();
+    let subnets = ingress.network.subnets.clone();
+    let creating = |spec: &CreateNetwork| {
+        let subnets = subnets.clone();
+        Change::CreateNetwork(Box::new(CreateNetwork {
+            subnets,
+            ..spec.clone()
+        }))
+    };
+    let propose = |world: &mut World, change| {
+        world.index += 1;
+        let command = Command::of_leader(world.index.into(), world.now, change, &world.state);
+        world.state.apply(world.index, command)
+    };
+    let [mut first, mut second] = [1, 2].map(|it| network_spec(it, &format!("net{it}")));
+    propose(&mut world, creating(&first)).unwrap_err();
+    for spec in [&mut first, &mut second] {
+        (spec.labels).insert(ClusterService::OF_DOCKER.to_owned(), "id".to_owned());
+    }
+    // As in the log of an earlier release.
+    world.apply(creating(&first)).unwrap_err();
+
+    propose(&mut world, creating(&first)).unwrap();
+
+    propose(&mut world, creating(&second)).unwrap_err();
+    let (network, endpoints) = (id(INGRESS), 0);
+    world.make(Change::RemoveNetwork { network, endpoints });
+    let successor = CreateNetwork::ingress(id(3), Vec::new());
+    propose(&mut world, creating(&successor)).unwrap();
 }
