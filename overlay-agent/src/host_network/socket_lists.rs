@@ -106,7 +106,25 @@ fn read_address(text: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::UdpSocket;
+
+    use overlay_kernel::netlink::Namespace;
+
     use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_list_of_several_pages_is_read_to_its_end() {
+        let count_all = || {
+            let mut bound = Vec::new();
+            for _ in 0..100 {
+                bound.push(UdpSocket::bind("0.0.0.0:0").unwrap());
+                assert_eq!(sockets(&read("udp")).count(), bound.len());
+            }
+        };
+
+        Namespace::create().unwrap().run(count_all).unwrap();
+    }
 
     #[test]
     fn a_line_of_a_list_is_read() {

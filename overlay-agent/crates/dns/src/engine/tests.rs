@@ -455,3 +455,24 @@ async fn dockers_copy_of_our_names_adds_none_to_the_zone() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_busy_container_of_dockers_keeps_its_relay() {
+    for is_dockers in [true, false] {
+        let engines = Engines::new(Arc::new(FakeEngine::default()));
+        let client = DnsClient {
+            is_dockers,
+            ..on(&[BLUE])
+        };
+        let first = engines.slot(&client);
+
+        for _ in 0..3 * DOCKERS_LIFETIME.as_secs() {
+            sleep(Duration::from_secs(1)).await;
+            engines.slot(&client);
+        }
+
+        assert_eq!(Arc::ptr_eq(&first, &engines.slot(&client)), is_dockers);
+        sleep(3 * DOCKERS_LIFETIME).await;
+        assert!(engines.slots.lock().is_empty());
+    }
+}
