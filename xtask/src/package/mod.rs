@@ -182,9 +182,9 @@ fn pack(
     Ok(Packages { deb, rpm })
 }
 
-/// The text of `template` with the values of its `@NAMES@`.
+/// The text of `template` with the values of its `@NAMES@`. The functions are those of its own release, one folder above it.
 fn fill_in(template: &Path, tree: &Tree) -> Result<String> {
-    let functions = files::read(&workspace::root().join(SOURCES).join("functions.sh"))?;
+    let functions = files::read(&template.with_file_name("../functions.sh"))?;
     Ok(files::read(template)?
         .replace("# @FUNCTIONS@\n", &functions)
         .replace("@VERSION@", tree.version())
