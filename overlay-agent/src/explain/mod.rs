@@ -59,10 +59,10 @@ async fn explain_here(agent: &Agent, call: Explain) -> Result<Explanation, ApiEr
             .iter()
             .chain(&query.destination.endpoint)
         {
-            for listed in agent
-                .problems
-                .of(Kind::Policy, &endpoint.netns.to_string_lossy())
-            {
+            let Some(container) = agent.docker.inventory.in_namespace(&endpoint.netns) else {
+                continue;
+            };
+            for listed in agent.problems.of(Kind::Policy, container.id.as_str()) {
                 steps.note("policy", listed.problem.detail);
             }
         }

@@ -107,6 +107,8 @@ pub(crate) struct Follower<'a> {
     wants_all: bool,
     /// Whether containers were created since Docker was asked for the list.
     has_created: bool,
+    /// Until Docker has answered with a list, a container may run although the inventory lacks it.
+    has_listed: bool,
 }
 
 impl<'a> Follower<'a> {
@@ -126,6 +128,7 @@ impl<'a> Follower<'a> {
             listing: JoinSet::new(),
             wants_all: true,
             has_created: false,
+            has_listed: false,
         }
     }
 
@@ -200,7 +203,8 @@ impl<'a> Follower<'a> {
                     .spawn(async move { engine.listed(&id).await });
             }
             // Its start or the next list will show it.
-            (ContainerEvent::Changed | ContainerEvent::Disconnected, None) if !is_pending => {}
+            (ContainerEvent::Changed | ContainerEvent::Disconnected, None)
+                if self.has_listed && !is_pending => {}
             (ContainerEvent::Disconnected, Some(known))
                 if known.endpoints.len() == 1 && !is_pending =>
             {
@@ -309,7 +313,7 @@ impl<'a> Follower<'a> {
 
     /// Inspects the containers that the list shows otherwise than the inventory. Either may be the older.
     fn finish_list(&mut self, lists: &mut Lists) {
-        lists.is_outdated = self.has_created;
+        (lists.is_outdated, self.has_listed) = (self.has_created, true);
         self.wants_all |= lists.is_outdated && lists.all.is_some();
         let mut unlisted = BTreeSet::from_iter(self.inventory.identifiers());
         let mut due = Vec::new();
