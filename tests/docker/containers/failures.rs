@@ -84,6 +84,7 @@ pub(crate) fn no_event_waits_for_the_image_of_a_created_container(scene: &Scene)
 
 pub(crate) fn a_new_container_does_not_wait_for_dockers_list_of_all(scene: &Scene) {
     scene.network("blue", "");
+    scene.run(B, "older", "--network blue");
     stall(scene, "/containers/json HTTP");
     scene.await_success(B, "docker logs stalling | grep stalled");
 
@@ -94,6 +95,8 @@ pub(crate) fn a_new_container_does_not_wait_for_dockers_list_of_all(scene: &Scen
         scene.address(B)
     );
     scene.await_success(A, &request);
+    scene.sh(B, "docker rename older newer");
+    scene.await_success(B, "overlay endpoint ls | grep newer");
     // The agent has not given up on its first list yet, which it does after 30 s.
     scene.refusal(B, "overlay doctor | grep 'could not list'");
     scene.sh(B, END_STALL);

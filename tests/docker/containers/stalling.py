@@ -5,10 +5,10 @@ import sys
 import threading
 
 
-def relay(source: socket.socket, sink: socket.socket) -> None:
+def relay(source: socket.socket, sink: socket.socket, may_stall: bool) -> None:
     is_stalled = False
     while data := source.recv(65536):
-        if sys.argv[1].encode() in data:
+        if may_stall and sys.argv[1].encode() in data:
             is_stalled = True
             print("stalled", flush=True)
         else:
@@ -25,5 +25,5 @@ while True:
     client, _ = server.accept()
     docker = socket.socket(socket.AF_UNIX)
     docker.connect("/docker.sock")
-    threading.Thread(target=relay, args=(client, docker)).start()
-    threading.Thread(target=relay, args=(docker, client)).start()
+    threading.Thread(target=relay, args=(client, docker, True)).start()
+    threading.Thread(target=relay, args=(docker, client, False)).start()
