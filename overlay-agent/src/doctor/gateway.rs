@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use overlay_api::{advice::restart_agent, types::Check};
-use overlay_model::{GatewayChoice, HostGateway};
+use overlay_model::{GatewayChoice, HostGateway, TransitPools};
 
 use super::{fail, ok, some_of, warn};
 use crate::{
     host_network::{
         GATEWAY_NAME,
         docker_gateway::{self, NAME as BRIDGE},
-        reliance,
+        reliance::{self, Lapsing},
     },
     shared::Shared,
 };
@@ -20,6 +20,34 @@ const NAME: &str = "gateway";
 const LIST_RULES: &str = "run `nft list ruleset`, and correct the error that it reports";
 
 pub(super) fn checks(shared: &Shared) -> Vec<Check> {
+    let mut checks = of_containers(shared);
+    checks.extend(shared.transit_pools().and_then(at_bridge));
+    checks
+}
+
+/// Whether the host's rules apply to the agent's gateway.
+fn at_bridge(pools: TransitPools) -> Option<Check> {
+    if !pools.bridge?.is_joined {
+        return Some(fail(
+            NAME,
+            format!(
+                "firewall rules for {BRIDGE} do not apply to the routing mesh, because the bridge has refused {GATEWAY_NAME} as a port"
+            ),
+            "if the bridge has 1023 ports, stop one of its containers; then run `overlay repair`",
+        ));
+    }
+    let rules = reliance::lapsing(pools).filter(|it| !it.is_empty())?;
+    let remedies: Vec<String> = rules.iter().map(Lapsing::remedy).collect();
+    Some(fail(
+        NAME,
+        format!(
+            "some firewall rules do not apply, because the host sees this driver's packets at {BRIDGE}, and not at {GATEWAY_NAME}"
+        ),
+        some_of(&remedies),
+    ))
+}
+
+fn of_containers(shared: &Shared) -> Vec<Check> {
     let settings = &shared.settings;
     let gateway = shared.summary().host_gateway;
     match gateway {

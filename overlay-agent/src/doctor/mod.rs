@@ -236,7 +236,7 @@ fn this_host(
     checks.push(names::server(shared));
     checks.push(names::resolvers(shared));
     checks.extend(names::containers(shared));
-    checks.extend(rules::firewall(shared, ports, &listeners));
+    checks.extend(rules::firewall(shared, ports));
     // Another check reports maps that cannot be opened.
     let uses = map_uses(&shared.pins, &shared.settings.limits).unwrap_or_default();
     let status = status::local::status(shared, &uses);

@@ -8,7 +8,8 @@ use overlay_model::{HostGateway, PortPath, count};
 use super::{fail, ok, some_of, warn};
 use crate::{
     host_network::{
-        GATEWAY_NAME, Overlap, boot::AWAITS_DOCKER, forwarding::Forwarding, lro, overlap,
+        GATEWAY_NAME, Overlap, boot::AWAITS_DOCKER, forwarding::Forwarding, gateway_name, lro,
+        overlap,
     },
     shared::Shared,
 };
@@ -53,6 +54,7 @@ pub(super) fn access(shared: &Shared) -> Vec<Check> {
     }
     checks.extend(exhaustion(shared));
     if checks.is_empty() {
+        let interface = gateway_name(pools);
         let pools: Vec<String> = pools.iter().map(|pool| pool.to_string()).collect();
         let whose = if shared.summary().host_gateway == Some(HostGateway::Docker) {
             "for the routing mesh, and containers that cannot use Docker's gateway: "
@@ -62,7 +64,7 @@ pub(super) fn access(shared: &Shared) -> Vec<Check> {
         checks.push(ok(
             NAME,
             format!(
-                "{whose}through {GATEWAY_NAME}, with transit addresses from {}",
+                "{whose}through {interface}, with transit addresses from {}",
                 pools.join(" and ")
             ),
         ));

@@ -11,7 +11,7 @@ use overlay_model::{Attachment, InterfaceEntry, chain, is_link_local};
 use super::{firewall, host::HostRoute, published, query::Query, steps::Steps};
 use crate::{
     doctor,
-    host_network::{DNS_ADDRESSES, DNS_PORT, GATEWAY_NAME, docker_gateway, host_address},
+    host_network::{DNS_ADDRESSES, DNS_PORT, docker_gateway, gateway_name, host_address},
     shared::Shared,
 };
 
@@ -102,14 +102,15 @@ pub(super) fn walk(
             "the container has no transit address (no-transit-address); check outside.transit_pools",
         ));
     };
+    let gateway = gateway_name(shared.transit_pools().unwrap_or_default());
     steps.pass(
         "way out",
         format!(
-            "through {GATEWAY_NAME}, with {} translated to transit address {transit}",
+            "through {gateway}, with {} translated to transit address {transit}",
             query.source.address
         ),
     );
-    through_host(shared, inspector, query, (transit, GATEWAY_NAME), steps)
+    through_host(shared, inspector, query, (transit, gateway), steps)
 }
 
 fn through_docker(

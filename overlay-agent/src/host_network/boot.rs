@@ -25,7 +25,16 @@ pub(crate) const DOCKER_PROXY: Flag = Flag("docker-proxy");
 /// 0.7.0 has set it, and the run directory cannot be removed while it is there.
 const RULES_CHECKED: Flag = Flag("rules-checked");
 
-pub(crate) const FLAGS: [Flag; 4] = [AWAITS_DOCKER, RULES_CHECKED, START_ERROR, DOCKER_PROXY];
+/// The agent has turned `route_localnet` on for Docker's bridge.
+pub(super) const LOCALNET: Flag = Flag("bridge-localnet");
+
+pub(crate) const FLAGS: [Flag; 5] = [
+    LOCALNET,
+    AWAITS_DOCKER,
+    RULES_CHECKED,
+    START_ERROR,
+    DOCKER_PROXY,
+];
 
 impl Flag {
     pub(crate) fn path(self, run_dir: &Path) -> PathBuf {

@@ -19,7 +19,7 @@ use super::{docker_gateway, routes};
 pub(super) const CLOSED: &str = "closed by overlay";
 
 /// The network namespace of Docker's routing mesh. Its file lies beside those of the containers.
-const INGRESS_SANDBOX: &str = "ingress_sbox";
+pub(super) const INGRESS_SANDBOX: &str = "ingress_sbox";
 
 /// What a container is on besides our networks and Docker's gateway.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

@@ -1,27 +1,32 @@
-//! The gateway: a veth pair between the eBPF programs and the host's network stack. The near end has the addresses and
-//! the routes to the transit pools; it receives the packets of containers, and the far end those of published ports' clients.
+//! The gateway: a veth pair between the eBPF programs and the host's network stack. The near end has the addresses, and
+//! the routes to the transit pools unless it is a [port of Docker's bridge](gateway_port). It receives the packets of containers, and
+//! the far end those of published ports' clients.
 
 use std::{
+    collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-pub(crate) use overlay_datapath::control::planner::front;
+use ipnet::IpNet;
+pub(crate) use overlay_datapath::control::planner::{front, own_front};
 use overlay_datapath::{
-    bpf::gateway_address,
+    bpf::{FIREWALL_ALIAS, gateway_address},
     control::{Action, DriftKind, Gateway, OperationError, OperationErrorKind, Repair},
 };
 use overlay_kernel::netlink::{
-    Error, Link, LinkFlags, Namespace, Socket, VethPair, if_found, ruleset_generation,
+    Conntrack, Error, Link, LinkFlags, Namespace, Receiver, Socket, VethPair, if_found,
+    ruleset_generation,
 };
 use overlay_model::{Forwarded, TransitPools, chain};
 
 use super::{
-    dns,
+    dns, docker_gateway,
     firewall::Firewall,
     forwarding::{self, Forwarding},
-    hops::{ensure_pool, prefer_main_table, remove_other_pools, remove_policy_rules},
+    gateway_port,
+    hops::{destinations, ensure_pool, prefer_main_table, remove_policy_rules, remove_routes},
     mac,
     nft::RulesError,
     ownership::{alias, other_owner},
@@ -44,6 +49,28 @@ pub(crate) const DNS_V4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
 pub(crate) const DNS_V6: Ipv6Addr = Ipv6Addr::new(0xfd6f, 0x7665, 0x726c, 0x53, 0, 0, 0, 0x53);
 pub(crate) const DNS_ADDRESSES: [IpAddr; 2] = [IpAddr::V4(DNS_V4), IpAddr::V6(DNS_V6)];
 pub(crate) const DNS_PORT: u16 = 53;
+
+/// The interface at which the host's firewall sees the gateway's packets.
+pub(crate) fn gateway_name(pools: TransitPools) -> &'static str {
+    if pools.are_on_bridge() {
+        docker_gateway::NAME
+    } else {
+        NEAR
+    }
+}
+
+/// All addresses that the host's rules may see for what is behind the gateway, in one family.
+pub(super) fn behind_gateway(pools: TransitPools, is_v4: bool) -> BTreeSet<IpNet> {
+    let Some(pool) = pools.iter().find(|it| it.addr().is_ipv4() == is_v4) else {
+        return BTreeSet::new();
+    };
+    let alias = (is_v4 && pools.need_alias()).then(|| FIREWALL_ALIAS.into());
+    let singles = [own_front(pools, is_v4), front(pools, is_v4)]
+        .into_iter()
+        .chain(alias);
+    let singles = singles.filter(|it| !pool.contains(it)).map(IpNet::from);
+    singles.chain([pool]).collect()
+}
 
 /// The source of the host's packets to its containers, and the address that they reach at their gateway.
 pub(crate) fn host_address(pools: TransitPools, is_v4: bool) -> IpAddr {
@@ -103,6 +130,8 @@ pub(super) struct GatewayPair {
     pub(super) firewall_read_at: Option<u32>,
     /// For IPv4 and IPv6, at that time.
     pub(super) has_bans: [bool; 2],
+    /// The IPv4 front address that open connections have; `None` if an earlier agent has chosen it.
+    pub(super) front: Option<IpAddr>,
 }
 
 impl GatewayPair {
@@ -138,8 +167,9 @@ impl GatewayPair {
         }
         if !self.is_clean {
             self.firewall_read_at = None;
-            self.follow_firewall(pools);
         }
+        // When dockerd starts, it puts its chains before ours, and closes its bridge a moment later.
+        self.follow_firewall(pools);
         let mut repairs = Vec::new();
         repairs.extend(self.rules.ensure(pools, forwarded)?.map(|action| Repair {
             kind: DriftKind::Rules,
@@ -158,7 +188,7 @@ impl GatewayPair {
             None => create(socket)?,
         };
         let configured = self.configure(socket, &link, pools);
-        let (far, was_changed) = match configured {
+        let (far, bridge, was_changed) = match configured {
             Ok(configured) => configured,
             Err(error) => {
                 if was_created && let Err(leftover) = socket.delete_link(link.ifindex) {
@@ -167,7 +197,7 @@ impl GatewayPair {
                         "could not remove partially created interface {NEAR}"
                     );
                 }
-                return Err(error.into());
+                return Err(error);
             }
         };
         let action = match (was_created, was_changed) {
@@ -182,12 +212,38 @@ impl GatewayPair {
         }));
         let gateway = Gateway {
             near: link.ifindex,
+            bridge,
             far,
             mac: mac::NEAR,
             has_bans: self.has_bans,
             dns: self.ensure_dns(socket, mtu, &mut repairs),
         };
+        self.move_connections(pools);
         Ok((Some(gateway), repairs))
+    }
+
+    /// Gives the routing mesh's open connections the present front address. If that fails, they count as new ones.
+    fn move_connections(&mut self, pools: TransitPools) {
+        let (front, own) = (front(pools, true), own_front(pools, true));
+        let before = self.front.replace(front);
+        if before.map_or(pools.bridge.is_none(), |it| it == front) {
+            return;
+        }
+        let choose = |Receiver {
+                          address,
+                          is_labelled,
+                      }| {
+            (address.ip() != front && (is_labelled || address.ip() == own)).then(|| Receiver {
+                address: (front, address.port()).into(),
+                is_labelled: front != own,
+            })
+        };
+        if let Err(error) = Conntrack::open().and_then(|mut it| it.move_receivers(choose)) {
+            tracing::warn!(
+                error = chain(&error),
+                "could not move the routing mesh's open connections to {front}; they may end"
+            );
+        }
     }
 
     /// Others' chains may be long, so they are only read after a change.
@@ -264,6 +320,7 @@ impl GatewayPair {
                 Err(error) => return Err(error),
             }
         }
+        gateway_port::restore_bridge(socket, &self.run_dir)?;
         remove_policy_rules(socket)?;
         removed.extend(forwarding::disable(&self.run_dir)?);
         removed.extend(Firewall::read().remove_rules());
@@ -271,13 +328,13 @@ impl GatewayPair {
         Ok(removed)
     }
 
-    /// Returns the index of the far end and whether anything changed.
+    /// Returns the indices of the far end and of the near end's bridge, and whether anything changed.
     fn configure(
         &mut self,
         socket: &mut Socket,
         near: &Link,
         pools: TransitPools,
-    ) -> Result<(u32, bool), Error> {
+    ) -> Result<(u32, Option<u32>, bool), GatewayError> {
         let far = match near.peer_ifindex {
             Some(ifindex) => socket.link_by_index(ifindex)?,
             None => socket.link_by_name(FAR)?,
@@ -306,15 +363,25 @@ impl GatewayPair {
             was_changed |= ensure_address(socket, near.ifindex, address, length)?;
         }
         was_changed |= copy_dockers_address(socket, near.ifindex, pools)?;
+        let (bridge, has_moved) = gateway_port::ensure(socket, near, pools, &self.run_dir)?;
+        was_changed |= has_moved;
+        let (device, is_bridge) = (bridge.as_ref().unwrap_or(near), bridge.is_some());
+        // Docker's own containers have no way out either while the bridge is down.
+        if !is_bridge || device.is_up() {
+            for pool in pools.iter() {
+                was_changed |= ensure_pool(socket, (device.ifindex, is_bridge), pool, pools)?;
+            }
+        }
         if !self.is_clean {
-            remove_other_pools(socket, near.ifindex, pools)?;
+            let mut has_removed = remove_routes(socket, device.ifindex, &destinations(pools))?;
+            has_removed |= is_bridge && remove_routes(socket, near.ifindex, &[])?;
+            if has_removed {
+                remove_policy_rules(socket)?;
+            }
             self.is_clean = true;
         }
-        for pool in pools.iter() {
-            was_changed |= ensure_pool(socket, near.ifindex, pool, pools)?;
-        }
-        prefer_main_table(socket, near.ifindex, pools)?;
-        Ok((far.ifindex, was_changed))
+        prefer_main_table(socket, device.ifindex, pools)?;
+        Ok((far.ifindex, bridge.map(|it| it.ifindex), was_changed))
     }
 }
 

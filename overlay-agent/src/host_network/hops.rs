@@ -8,7 +8,7 @@ use overlay_kernel::netlink::{Error, Resolved, Route, Socket, if_found};
 use overlay_model::{TransitPools, transit_address};
 
 use super::{
-    gateway::{DNS_V4, DNS_V6, MTU, front, host_address},
+    gateway::{DNS_V4, DNS_V6, MTU, NEAR, host_address, own_front},
     pools,
     routes::anywhere,
     sysctl::has_ipv6,
@@ -20,6 +20,9 @@ const NEXT_HOP_V6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0x54);
 
 /// Smallest MTU that IPv6 allows (RFC 8200, 5).
 const MIN_IPV6_MTU: u32 = 1280;
+
+/// The largest MTU that the kernel stores for a route.
+const ROUTE_MTU: u32 = MTU - 15;
 
 /// Priority of the policy routing rule for a pool, before those of VPNs.
 const RULE_PRIORITY: u32 = 53;
@@ -50,6 +53,21 @@ impl NextHop {
             }
         }
     }
+
+    fn route(self, ifindex: u32, (first, length): (IpAddr, u8)) -> Route {
+        Route {
+            is_gateway_on_link: true,
+            preferred_source: Some(self.source),
+            mtu: self.mtu,
+            // IPv6 would otherwise take the bridge's for forwarded packets.
+            is_mtu_locked: first.is_ipv6() && self.mtu == Some(ROUTE_MTU),
+            ..Route::via(first, length, ifindex, self.address)
+        }
+    }
+}
+
+pub(super) fn next_hop(is_ipv4: bool) -> IpAddr {
+    NextHop::new(is_ipv4, MTU).address
 }
 
 /// Whether a route has one of these next hops.
@@ -57,33 +75,40 @@ pub(super) fn is_next_hop(address: IpAddr) -> bool {
     address == NEXT_HOP_V4 || address == NEXT_HOP_V6
 }
 
-/// The routes from the host to its containers. They have no MTU: the programs deliver packets of any size, and only they know the path
-/// to a client's task.
+/// The routes from the host to its containers, through the near end or its bridge. The bridge's MTU does not apply: the programs
+/// deliver packets of any size, and only they know the path to a client's task.
 pub(super) fn ensure_pool(
     socket: &mut Socket,
-    ifindex: u32,
+    (ifindex, is_bridge): (u32, bool),
     pool: IpNet,
     pools: TransitPools,
 ) -> Result<bool, Error> {
-    let destination = (pool.network(), pool.prefix_len());
     let is_v4 = pool.addr().is_ipv4();
     let hop = NextHop {
         source: host_address(pools, is_v4),
-        mtu: None,
+        mtu: is_bridge.then_some(ROUTE_MTU),
         ..NextHop::new(is_v4, MTU)
     };
-    let was_added = ensure_route(socket, ifindex, destination, hop)?;
-    Ok(ensure_front(socket, ifindex, front(pools, is_v4).into())? || was_added)
+    let was_added = ensure_route(socket, ifindex, (pool.network(), pool.prefix_len()), hop)?;
+    let front = (own_front(pools, is_v4), pool.max_prefix_len());
+    // Without a next hop, the bridge would look for the clients' original destination.
+    let route = if is_bridge {
+        hop.route(ifindex, front)
+    } else {
+        Route::on_link(front.0, front.1, ifindex)
+    };
+    let is_right = |found: Resolved| found.ifindex == ifindex && found.gateway == route.gateway;
+    if socket.lookup(front.0, None).is_ok_and(is_right) {
+        return Ok(was_added);
+    }
+    socket.replace_route(&route)?;
+    Ok(true)
 }
 
-fn ensure_front(socket: &mut Socket, ifindex: u32, front: IpNet) -> Result<bool, Error> {
-    let (address, length) = (front.addr(), front.prefix_len());
-    let is_right = |found: Resolved| found.ifindex == ifindex && found.gateway.is_none();
-    if socket.lookup(address, None).is_ok_and(is_right) {
-        return Ok(false);
-    }
-    socket.replace_route(&Route::on_link(address, length, ifindex))?;
-    Ok(true)
+/// Those of the routes of [`ensure_pool`].
+pub(super) fn destinations(pools: TransitPools) -> Vec<IpNet> {
+    let with_front = |pool: IpNet| [pool, own_front(pools, pool.addr().is_ipv4()).into()];
+    pools.iter().flat_map(with_front).collect()
 }
 
 /// Adds rules for the gateway's routes if another rule hides them, as that of a VPN does which takes all packets.
@@ -93,7 +118,7 @@ pub(super) fn prefer_main_table(
     pools: TransitPools,
 ) -> Result<(), Error> {
     for pool in pools.iter() {
-        let front = front(pools, pool.addr().is_ipv4());
+        let front = own_front(pools, pool.addr().is_ipv4());
         let first = transit_address(pool, 1).unwrap_or(pool.addr());
         for (net, probe) in [(pool, first), (front.into(), front)] {
             let is_hidden = !socket
@@ -120,14 +145,7 @@ pub(super) fn ensure_route(
     if has_route(socket, ifindex, destination, hop) {
         return Ok(false);
     }
-    let (first, length) = destination;
-    let route = Route {
-        is_gateway_on_link: true,
-        preferred_source: Some(hop.source),
-        mtu: hop.mtu,
-        ..Route::via(first, length, ifindex, hop.address)
-    };
-    socket.replace_route(&route)?;
+    socket.replace_route(&hop.route(ifindex, destination))?;
     Ok(true)
 }
 
@@ -153,35 +171,32 @@ fn has_route(
     })
 }
 
-/// Removes the routes to pools and front addresses that are not used any more.
-pub(super) fn remove_other_pools(
+/// Removes a device's routes to pools and front addresses, except those to `kept`. Returns whether there were any.
+pub(super) fn remove_routes(
     socket: &mut Socket,
     ifindex: u32,
-    pools: TransitPools,
-) -> Result<(), Error> {
-    let mut others = Vec::new();
-    for is_ipv4 in [true, false] {
-        others.extend(pools::of_gateway(socket, is_ipv4)?);
+    kept: &[IpNet],
+) -> Result<bool, Error> {
+    let is_near = socket.link_by_index(ifindex)?.name == NEAR;
+    let mut routes = socket.routes(true)?;
+    if has_ipv6() {
+        routes.extend(socket.routes(false)?);
     }
-    others.retain(|other| pools.iter().all(|pool| pool != *other));
-    let to_pools = others.iter().map(|other| {
-        let hop = NextHop::new(other.addr().is_ipv4(), MTU).address;
-        Route::via(other.network(), other.prefix_len(), ifindex, hop)
+    routes.retain(|it| {
+        let is_front = is_near && it.destination.is_ipv4() && it.prefix_length == 32;
+        it.ifindex == Some(ifindex)
+            && it.table == pools::MAIN_TABLE
+            && it.gateway.map_or(is_front, is_next_hop)
+            && pools::net(it).is_some_and(|it| !kept.contains(&it))
     });
-    let listed = socket.routes(true)?.into_iter();
-    let to_fronts = listed
-        .filter(|it| {
-            it.ifindex == Some(ifindex) && it.table == pools::MAIN_TABLE && it.gateway.is_none()
-        })
-        .filter(|it| it.prefix_length == 32 && it.destination != front(pools, true))
-        .map(|it| Route::on_link(it.destination, 32, ifindex));
-    for route in to_pools.chain(to_fronts) {
+    for listed in &routes {
+        let route = Route {
+            gateway: listed.gateway,
+            ..Route::on_link(listed.destination, listed.prefix_length, ifindex)
+        };
         if_found(socket.delete_route(&route))?;
     }
-    if others.is_empty() {
-        return Ok(());
-    }
-    remove_policy_rules(socket)
+    Ok(!routes.is_empty())
 }
 
 /// Removes the policy routing rules for pools.

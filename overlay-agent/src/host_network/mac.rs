@@ -7,6 +7,8 @@ pub(super) const NEAR: MacAddress = fixed(2);
 pub(super) const DNS: MacAddress = fixed(3);
 pub(super) const FAR: MacAddress = fixed(4);
 pub(super) const PROBES: [MacAddress; 2] = [fixed(5), fixed(6)];
+/// Of the next hop behind the gateway, on Docker's bridge. The bridge keeps frames for a port's own address.
+pub(super) const NEXT_HOP: MacAddress = fixed(7);
 
 /// Of a bridge for headroom, which would otherwise take the address of a port.
 pub(super) const fn bridge(number: u16) -> MacAddress {

@@ -16,6 +16,7 @@ pub(crate) mod foreign;
 pub(crate) mod forwarding;
 pub(crate) mod frames;
 mod gateway;
+pub(crate) mod gateway_port;
 pub(crate) mod groups;
 mod headroom;
 pub(crate) mod helper;
@@ -53,7 +54,7 @@ pub(crate) use dns::create_namespace as create_dns_namespace;
 use gateway::GatewayPair;
 pub(crate) use gateway::{
     DNS_ADDRESSES, DNS_PORT, DNS_V4, DNS_V6, GatewayError, NEAR as GATEWAY_NAME, front,
-    host_address,
+    gateway_name, host_address, own_front,
 };
 pub(crate) use local_ports::local_ports;
 pub(crate) use nft::{NFT, text as nft_text};
@@ -72,7 +73,7 @@ use overlay_model::{
 };
 pub(crate) use pair::{InterfaceConfig, Pair, PairSpec};
 use pools::Pools;
-pub(crate) use pools::{Overlap, PoolUsers, overlap, routes_into};
+pub(crate) use pools::{Overlap, PoolUsers, overlap, routed_pools, routes_into};
 pub(crate) use reserve::MAX_SOCKETS;
 use reserve::{ReserveError, Reserved};
 pub(crate) use rules::{TABLE as RULES_TABLE, is_own_table, release as release_ports};
@@ -115,6 +116,7 @@ impl KernelHostNetwork {
             rules: rules::Rules::new(port),
             firewall_read_at: None,
             has_bans: [false; 2],
+            front: None,
         };
         Ok(Self {
             socket: Socket::open()?,
@@ -196,8 +198,12 @@ impl KernelHostNetwork {
         gateway: Gateway,
         pools: TransitPools,
     ) -> Result<(), OperationError> {
-        hops::prefer_main_table(&mut self.socket, gateway.near, pools)
-            .map_err(|error| failed("route", "the transit pools", error))
+        hops::prefer_main_table(
+            &mut self.socket,
+            gateway.bridge.unwrap_or(gateway.near),
+            pools,
+        )
+        .map_err(|error| failed("route", "the transit pools", error))
     }
 
     /// Has the next repair read the host's firewall, even if nftables is unchanged.

@@ -70,7 +70,15 @@ pub(super) fn load(script: &str) -> Result<(), RulesError> {
     check(&run(&["-f", "-"], Some(script))?, "load the rules")
 }
 
-/// The same for commands in JSON, where any name is safe.
+/// Has the kernel try a script, and changes nothing.
+pub(super) fn try_out(script: &str) -> Result<(), RulesError> {
+    check(
+        &run(&["--check", "-f", "-"], Some(script))?,
+        "try the rules",
+    )
+}
+
+/// Executes commands in JSON, where any name is safe.
 pub(super) fn execute(commands: &[Value]) -> Result<(), RulesError> {
     let script = serde_json::json!({ "nftables": commands }).to_string();
     check(&run(&["--json", &script], None)?, "change the rules")

@@ -9,6 +9,7 @@ use overlay_model::{
 use super::{
     docker_ranges::DockerRanges,
     gateway::{FAR, NEAR},
+    gateway_port,
     hops::is_next_hop,
 };
 
@@ -105,6 +106,7 @@ impl Pools {
     /// Moves pools away from other routes on the host, and unused ones into a subnet of Docker's, unless the user configured them.
     pub(super) fn relocate(&mut self, socket: &mut Socket, users: PoolUsers) -> Result<(), Error> {
         self.follow_docker(socket, users)?;
+        self.current.bridge = gateway_port::find(socket, self.current.bridge)?;
         if self.are_fixed {
             return Ok(());
         }
@@ -157,6 +159,11 @@ fn candidates(
         }
     };
     kept.into_iter().chain(best).collect()
+}
+
+/// The pools to which the gateway has routes, or else the usual ones. For those who cannot ask the agent.
+pub(crate) fn routed_pools(socket: &mut Socket) -> TransitPools {
+    Pools::find(socket, None).current
 }
 
 /// A host route, in any table, that conflicts with a pool.
@@ -222,15 +229,13 @@ fn find(
 }
 
 /// The pools of one family to which the gateway has routes.
-pub(super) fn of_gateway(socket: &mut Socket, is_ipv4: bool) -> Result<Vec<IpNet>, Error> {
-    let Some(near) = socket.find_link(NEAR)? else {
-        return Ok(Vec::new());
-    };
+fn of_gateway(socket: &mut Socket, is_ipv4: bool) -> Result<Vec<IpNet>, Error> {
     let mut routes = socket.routes(is_ipv4)?;
-    routes.retain(|route| {
-        route.ifindex == Some(near.ifindex) && route.gateway.is_some_and(is_next_hop)
-    });
-    Ok(routes.iter().filter_map(net).collect())
+    routes.retain(|route| route.gateway.is_some_and(is_next_hop));
+    let destinations = routes.iter().filter_map(net);
+    Ok(destinations
+        .filter(|it| it.prefix_len() < it.max_prefix_len())
+        .collect())
 }
 
 /// The routes in the family of `pool` that are neither the gateway's nor for all of Docker's range, and their destinations.
@@ -244,7 +249,10 @@ fn others(
         own.extend(socket.find_link(name)?.map(|link: Link| link.ifindex));
     }
     let mut routes = socket.routes(pool.addr().is_ipv4())?;
-    routes.retain(|route| !route.ifindex.is_some_and(|ifindex| own.contains(&ifindex)));
+    routes.retain(|route| {
+        !route.ifindex.is_some_and(|it| own.contains(&it))
+            && !route.gateway.is_some_and(is_next_hop)
+    });
     if let Some(range) = docker_range {
         routes.retain(|route| {
             net(route).is_some_and(|it| !it.contains(&range) && it.addr() != range.broadcast())
@@ -253,7 +261,7 @@ fn others(
     Ok((routes.iter().filter_map(net).collect(), routes))
 }
 
-fn net(route: &ListedRoute) -> Option<IpNet> {
+pub(super) fn net(route: &ListedRoute) -> Option<IpNet> {
     IpNet::new(route.destination, route.prefix_length).ok()
 }
 

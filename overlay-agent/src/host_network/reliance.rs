@@ -1,6 +1,8 @@
-//! Finds firewall rules that were written for our gateway, and miss the containers on Docker's.
+//! Finds firewall rules that were written for our gateway. They miss the containers on Docker's, and some miss our gateway, too, once
+//! that is a port of Docker's bridge.
 
 use ipnet::IpNet;
+use overlay_kernel::netlink::Socket;
 use overlay_model::TransitPools;
 
 use super::{
@@ -9,7 +11,7 @@ use super::{
         net,
         others::{self, OWN_CHAINS, Rule},
     },
-    front,
+    own_front,
 };
 
 /// What separates the words of a rule.
@@ -33,37 +35,136 @@ pub(crate) fn rules(pools: TransitPools) -> Option<Vec<Relying>> {
     )
 }
 
+/// A rule that no packet matches once the gateway is a port of Docker's bridge.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct Lapsing {
+    pub(crate) rule: String,
+    /// The same for the bridge. `None` if the rule itself or its set must name both, as after a negation.
+    pub(crate) counterpart: Option<String>,
+}
+
+impl Lapsing {
+    /// What the administrator has to do, as a clause.
+    pub(crate) fn remedy(&self) -> String {
+        match &self.counterpart {
+            Some(counterpart) => format!("beside `{}`, add `{counterpart}`", self.rule),
+            None => format!(
+                "make `{}` cover {} and its subnet, too",
+                self.rule,
+                docker_gateway::NAME
+            ),
+        }
+    }
+}
+
+/// All such rules on this host that have no counterpart; `None` if nft fails. It lists the whole firewall.
+pub(crate) fn lapsing(pools: TransitPools) -> Option<Vec<Lapsing>> {
+    let subnets = docker_gateway::subnets();
+    let mut chains = others::chains()?;
+    let routing = |interface| {
+        let found = Socket::open().and_then(|mut it| it.rules_for_input(interface));
+        let text = format!("ip rule add iif {interface} …");
+        found.is_ok_and(|it| !it.is_empty()).then(|| Rule {
+            expanded: text.clone(),
+            text,
+        })
+    };
+    chains.push(
+        [GATEWAY_NAME, docker_gateway::NAME]
+            .into_iter()
+            .filter_map(routing)
+            .collect(),
+    );
+    Some(
+        chains
+            .iter()
+            .flat_map(|it| lapsing_in(it, pools, &subnets))
+            .collect(),
+    )
+}
+
+/// The rules that name our interface, or the routing mesh by the address that it has without the bridge.
+fn lapsing_in(chain: &[Rule], pools: TransitPools, subnets: &[IpNet]) -> Vec<Lapsing> {
+    const DESTINATIONS: [&str; 4] = ["-d", "daddr", "--dst-range", "--ctreplsrc"];
+    let front = own_front(pools, true);
+    let subnet = of_family(subnets, front.into());
+    let is_mesh = |word: &str| nets(word).any(|it| it.contains(&front) && is_in_pool(pools, it));
+    let counterpart = |rule: &str| {
+        let words = rule.split_inclusive(SEPARATORS).map(|with_separator| {
+            let word = with_separator.trim_end_matches(SEPARATORS);
+            let other = match subnet {
+                _ if matches(word, GATEWAY_NAME) => docker_gateway::NAME.to_owned(),
+                Some(subnet) if is_mesh(word) => subnet.to_string(),
+                Some(_) | None => word.to_owned(),
+            };
+            other + &with_separator[word.len()..]
+        });
+        words.collect::<String>()
+    };
+    let lapses = |Rule {
+                      text,
+                      expanded: rule,
+                  }: &Rule| {
+        let mut destinations = rule
+            .split(SEPARATORS)
+            .skip_while(|it| !DESTINATIONS.contains(it));
+        let is_ours = names(rule, GATEWAY_NAME) && !names(rule, docker_gateway::NAME)
+            || destinations.any(is_mesh)
+                && !nets(rule).any(|it| subnet.is_some_and(|subnet| it.contains(&subnet)));
+        let wanted = counterpart(rule);
+        // A counterpart may keep the pool, which still has the containers behind our gateway.
+        let is_counterpart = |it: &Rule| {
+            it.expanded != *rule
+                && (it.expanded == wanted
+                    || it.expanded == rule.replace(GATEWAY_NAME, docker_gateway::NAME)
+                    || is_copy(rule, &it.expanded, pools, subnets))
+        };
+        (is_ours && !is_agents(rule, pools) && !chain.iter().any(is_counterpart)).then(|| Lapsing {
+            rule: text.clone(),
+            counterpart: Some(counterpart(text)).filter(|it| it != text && !text.contains('!')),
+        })
+    };
+    chain.iter().filter_map(lapses).collect()
+}
+
+fn accepts(rule: &str) -> bool {
+    let verdict = rule.split(" comment \"").next().unwrap_or(rule);
+    let verdict = verdict.to_lowercase();
+    verdict.ends_with("accept") || verdict.ends_with("return")
+}
+
+fn names(rule: &str, interface: &str) -> bool {
+    rule.split(SEPARATORS).any(|it| matches(it, interface))
+}
+
+/// The agent's own rules accept the front address, or jump to its chains or to `DOCKER-USER`.
+fn is_agents(rule: &str, pools: TransitPools) -> bool {
+    let is_front = |it: IpNet| it == own_front(pools, it.addr().is_ipv4()).into();
+    nets(rule).any(is_front) && accepts(rule)
+        || rule.contains(OWN_CHAINS)
+        || rule.ends_with(" DOCKER-USER")
+}
+
 /// The routing mesh passes our gateway on every host. So a rule that accepts is only found in a chain that accepts nothing for
 /// Docker's gateway, and any other rule if the chain does not repeat it for Docker's gateway, which has these `subnets`.
 fn relying(chain: &[Rule], pools: TransitPools, subnets: &[IpNet]) -> Vec<Relying> {
-    let accepts = |rule: &str| {
-        let verdict = rule
-            .split(" comment \"")
-            .next()
-            .unwrap_or(rule)
-            .to_lowercase();
-        verdict.ends_with("accept") || verdict.ends_with("return")
-    };
-    let names = |rule: &str, interface| rule.split(SEPARATORS).any(|it| matches(it, interface));
     let mut rules = chain.iter().map(|it| it.expanded.as_str());
     let admits_docker = rules.any(|rule| accepts(rule) && names(rule, docker_gateway::NAME));
     let relies = |Rule {
                       text,
                       expanded: rule,
                   }: &Rule| {
-        // The agent's own rules name the front address, and jump to its chains or to DOCKER-USER.
-        let is_front = |it: IpNet| it == front(pools, it.addr().is_ipv4()).into();
-        let is_own = nets(rule).any(is_front) && accepts(rule)
-            || rule.contains(OWN_CHAINS)
-            || rule.ends_with(" DOCKER-USER");
         // If Docker's gateway lacks an address family, all containers that have that family are on ours.
         let is_shared = |it: IpNet| subnets.is_empty() || of_family(subnets, it).is_some();
         let transit = nets(rule).filter(|it| is_in_pool(pools, *it) && is_shared(*it));
         let transit: Vec<IpNet> = transit.collect();
-        let names_gateway = names(rule, GATEWAY_NAME) && !names(rule, docker_gateway::NAME);
+        let names_gateway = !pools.are_on_bridge()
+            && names(rule, GATEWAY_NAME)
+            && !names(rule, docker_gateway::NAME);
         let states = rule.to_lowercase();
         let is_for_replies = states.contains("established") && !states.contains("new");
-        let is_harmless = is_own || accepts(rule) && (admits_docker || is_for_replies);
+        let is_harmless =
+            is_agents(rule, pools) || accepts(rule) && (admits_docker || is_for_replies);
         let is_repeated = || {
             chain
                 .iter()
@@ -187,6 +288,46 @@ mod tests {
     }
 
     #[test]
+    fn a_rule_lapses_on_the_bridge_unless_it_has_a_counterpart() {
+        let pools = TransitPools {
+            ipv4: "172.18.128.0/17".parse().ok(),
+            docker_range: "172.18.0.0/16".parse().ok(),
+            ..TransitPools::usual()
+        };
+        let lapsing = |rules: &str| {
+            let listing = format!("-A C {}", rules.replace(';', "\n-A C "));
+            let ruleset = Ruleset::read_iptables("", "filter", &listing);
+            let chains = others::of_ruleset(ruleset, |_| None).unwrap();
+            lapsing_in(&chains[0], pools, &["172.18.0.0/16".parse().unwrap()])
+        };
+
+        for (rule, counterpart) in [
+            ("-o ovgw -j DROP", "-o docker_gwbridge -j DROP"),
+            ("-i ov+ -j ACCEPT", "-i docker_gwbridge -j ACCEPT"),
+            ("-d 172.18.128.0/17 -j DROP", "-d 172.18.0.0/16 -j DROP"),
+            (
+                "-d 172.18.128.0/32 -o ovgw -j DROP",
+                "-d 172.18.0.0/16 -o docker_gwbridge -j DROP",
+            ),
+        ] {
+            let found = lapsing(&format!("{rule};-i docker_gwbridge -p udp -j ACCEPT"));
+            assert_eq!(found.len(), 1, "{rule}");
+            assert_eq!(found[0].counterpart.as_deref(), Some(counterpart));
+            assert_eq!(lapsing(&format!("{rule};{counterpart}")), []);
+        }
+        assert_eq!(lapsing("! -i ovgw -j DROP")[0].counterpart, None);
+        for harmless in [
+            "-s 172.18.128.0/17 -d 192.0.2.9/32 -j DROP",
+            "-d 172.18.128.7/32 -j DROP",
+            "-d 172.18.0.0/16 -j DROP",
+            "-i ovgw -j OVERLAY-FORWARD;-o ovgw -j DOCKER-USER",
+            "-s 172.18.128.0/32 -i ovgw -j ACCEPT",
+        ] {
+            assert_eq!(lapsing(harmless), [], "{harmless}");
+        }
+    }
+
+    #[test]
     fn nothing_is_known_if_a_set_cannot_be_listed() {
         let listing = "table ip t {\nset s {\n}\nchain c {\niifname @s drop\n}\n}";
 
@@ -246,7 +387,7 @@ mod tests {
             (
                 &format!(
                     "-s {}/128 -i ovgw -j ACCEPT",
-                    front(TransitPools::usual(), false)
+                    own_front(TransitPools::usual(), false)
                 ),
                 0,
             ),

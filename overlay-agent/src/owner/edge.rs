@@ -3,7 +3,7 @@
 use std::{fs, time::Duration};
 
 use overlay_datapath::bpf::{Flows, HostConnection, Pins};
-use overlay_kernel::netlink::{Connection, Conntrack};
+use overlay_kernel::netlink::{Connection, Conntrack, Receiver};
 use overlay_model::{DirectPath, HostGateway, PortPath, Protocol, TransitPools, chain};
 use tracing::warn;
 
@@ -120,7 +120,10 @@ fn hand_over(pins: &Pins, pools: TransitPools, is_wanted: impl Fn(&HostConnectio
                 client,
                 server,
             } = connection;
-            let to_front = (front(pools, server.is_ipv4()), server.port()).into();
+            let to_front = Receiver {
+                address: (front(pools, server.is_ipv4()), server.port()).into(),
+                is_labelled: server.is_ipv4() && pools.sandbox().is_some(),
+            };
             if let Some((_, timeout)) = timeouts.iter().find(|(of, _)| *of == protocol) {
                 let connection = Connection {
                     protocol,

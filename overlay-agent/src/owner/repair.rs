@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use super::{KernelReconciler, Owner, edge::FORWARDING};
 use crate::{
     clock::unix_time,
-    host_network::{PoolUsers, firewall::has_docker_run, lro},
+    host_network::{PoolUsers, firewall::has_docker_run, front, gateway_port, lro},
     problems::{Kind, Problem, RETRYING},
 };
 
@@ -176,7 +176,8 @@ impl Owner {
             })?;
         let pools = relocated.unwrap_or_default();
         if pools != self.reconciler.transit_pools() {
-            info!(pools = ?pools.iter().collect::<Vec<_>>(), "updating the transit addresses");
+            let addresses = pools.iter().collect::<Vec<_>>();
+            info!(pools = ?addresses, front = %front(pools, true), "updating the gateway's addresses");
             let directory = self.shared.directory();
             self.reconciler.move_transit(pools, directory.iter())?;
         }
@@ -277,6 +278,13 @@ impl Owner {
 
     /// Restores the gateway's rules, and adapts them to the host's.
     pub(crate) fn follow_firewall(&mut self) {
+        // No notification tells of the sandbox's address.
+        let pools = self.reconciler.transit_pools();
+        if pools.are_on_bridge()
+            && gateway_port::sandbox().is_some_and(|it| Some(it) != pools.sandbox())
+        {
+            self.refresh();
+        }
         self.reconciler.host_network().forget_firewall();
         let mut repairs = Vec::new();
         if self.reconciler.repair_gateway(&mut repairs).is_err() || self.lacks_device() {

@@ -11,13 +11,13 @@ use std::{
 };
 
 use overlay_datapath::bpf::FRONT_IPV6;
-use overlay_kernel::netlink::{Connection, Conntrack, Selection};
+use overlay_kernel::netlink::{Connection, Conntrack, Receiver, Selection};
 use overlay_model::{
     Attachment, Forwarded, HostPort, PortKey, Protocol, TransitPools, transit_position,
 };
 
 use super::{DataPlaneError, Owner};
-use crate::host_network::{front, routes::everywhere};
+use crate::host_network::{front, own_front, routes::everywhere};
 
 /// More searches by the kernel take longer than one listing of all entries.
 const MAX_SELECTIONS: usize = 6;
@@ -147,8 +147,13 @@ impl Owner {
             return Ok(());
         }
         let directory = self.shared.directory();
-        let is_gone = |protocol, end: SocketAddr| {
-            if end.ip() == front(pools, end.is_ipv4()) {
+        // Without the label, a connection at Docker's front address is Docker's.
+        let is_front = |end: SocketAddr, is_labelled: bool| {
+            end.ip() == front(pools, end.is_ipv4())
+                && (is_labelled || end.ip() == own_front(pools, end.is_ipv4()))
+        };
+        let is_gone = |protocol, end: SocketAddr, is_labelled| {
+            if is_front(end, is_labelled) {
                 let mut ports = forwarded.ports.keys();
                 return !ports.any(|key| {
                     key.protocol.number() == protocol && key.ports().contains(&end.port())
@@ -157,19 +162,29 @@ impl Owner {
             let mut positions = pools
                 .iter()
                 .filter_map(|pool| transit_position(pool, end.ip()));
-            end.ip() == front(self.stale.pools, end.is_ipv4())
+            end.ip() == own_front(self.stale.pools, end.is_ipv4())
                 || self.stale.pools.iter().any(|pool| pool.contains(&end.ip()))
                     && !positions.any(|it| directory.has_transit(it))
         };
-        let is_stale = |connection: &Connection, receiver: SocketAddr| {
+        let is_stale = |connection: &Connection,
+                        Receiver {
+                            address: receiver,
+                            is_labelled,
+                        }| {
             let Connection {
                 protocol,
                 client,
                 server,
             } = *connection;
             let port = || published(forwarded, protocol, server);
-            if receiver.ip() == front(pools, receiver.is_ipv4()) {
-                return port().is_none();
+            if is_front(receiver, is_labelled) {
+                // The administrator may have translated the port.
+                return published(forwarded, protocol, (server.ip(), receiver.port()).into())
+                    .is_none();
+            }
+            // Neither of its ends is the present front address.
+            if is_labelled && !is_front(client, true) {
+                return true;
             }
             let is_task = forwarded.tasks.contains_key(&receiver.ip());
             if receiver != server && (is_task || self.stale.unpublished.contains(&receiver.ip())) {
@@ -183,8 +198,8 @@ impl Owner {
                     Some(None) | None => self.stale.unpublished.contains(&receiver.ip()),
                 };
             }
-            is_gone(protocol, client)
-                || is_gone(protocol, receiver)
+            is_gone(protocol, client, is_labelled)
+                || is_gone(protocol, receiver, false)
                 || protocol == Protocol::Udp.number()
                     && self.reconciler.is_own_address(server.ip())
                     && port().is_some()

@@ -1,4 +1,4 @@
-//! Refuses a node that would skip a release which it needs. The packages check before they stop the running agent, and every
+//! Refuses a node that would skip a release which it needs, or whose firewall rules would lapse. The packages check before they stop the running agent, and every
 //! agent checks before it changes anything.
 
 use std::path::{Path, PathBuf};
@@ -11,12 +11,16 @@ use overlay_api::{
 use overlay_cluster::server::OLDEST_RELEASE;
 use overlay_config::Settings;
 use overlay_datapath::bpf::is_outdated;
+use overlay_kernel::netlink::Socket;
 use tokio::runtime;
 
 use super::stored;
 use crate::{
     doctor::is_unsupported,
-    host_network::{boot::has_data_plane, legacy},
+    host_network::{
+        GATEWAY_NAME, boot::has_data_plane, docker_gateway::NAME as BRIDGE, gateway_port, legacy,
+        reliance, routed_pools,
+    },
     owner::Store,
 };
 
@@ -26,6 +30,7 @@ const NOTES: &str = "/usr/share/doc/overlay/docs/reference/upgrades.md";
 pub fn check_upgrade(config: Option<&Path>, data_dir: PathBuf, run_dir: PathBuf) -> Result<()> {
     check_data_plane(&run_dir)?;
     check_members(&run_dir)?;
+    check_firewall()?;
     // The start reports a configuration that it cannot read, and checks again.
     Settings::load(config, data_dir, run_dir).map_or(Ok(()), |it| check_addresses(&it))
 }
@@ -33,6 +38,10 @@ pub fn check_upgrade(config: Option<&Path>, data_dir: PathBuf, run_dir: PathBuf)
 /// The same at the start, when no agent runs that could tell of other nodes.
 pub(super) fn check_start(settings: &Settings) -> Result<()> {
     check_data_plane(&settings.run_dir)?;
+    // After a boot, a refusal would be an outage. `doctor` names such rules, too.
+    if has_data_plane() && settings.outside.enabled {
+        check_firewall()?;
+    }
     check_addresses(settings)
 }
 
@@ -41,6 +50,27 @@ fn check_data_plane(run_dir: &Path) -> Result<()> {
         !is_outdated(run_dir)?,
         "the upgrade has stopped, and has changed nothing: this node runs the eBPF programs of a release before \
          {OLDEST_RELEASE}; install {OLDEST_RELEASE} first, or drain the node and reboot (see {NOTES})"
+    );
+    Ok(())
+}
+
+fn check_firewall() -> Result<()> {
+    let mut socket = Socket::open()?;
+    if !gateway_port::is_due(&mut socket)? {
+        return Ok(());
+    }
+    let rules = reliance::lapsing(routed_pools(&mut socket));
+    // Without nft, the agent has no gateway.
+    let remedies: Vec<String> = rules
+        .iter()
+        .flatten()
+        .map(|it| format!("\n  {}", it.remedy()))
+        .collect();
+    ensure!(
+        remedies.is_empty(),
+        "the upgrade has stopped, and has changed nothing: this release shows the firewall its packets at {BRIDGE} instead of \
+         {GATEWAY_NAME}, so some rules would no longer apply (see {NOTES}). Make these changes, save them, and try again:{}",
+        remedies.concat()
     );
     Ok(())
 }

@@ -93,7 +93,7 @@ fn dockers_address_pools_hide_no_neighbour() {
 
     scene.sh(
         A,
-        "ip route show dev ovgw | grep 192.168.128.0/17; ! overlay doctor",
+        "ip route show via 169.254.53.54 | grep 192.168.128.0/17; ! overlay doctor",
     );
     let report = scene.sh(A, "overlay doctor --format json || true");
     let (_, advice) = report.split_once("set `outside.").expect(&report);

@@ -124,15 +124,16 @@ impl Scene {
 
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
-fn overtaken_fragments_reach_a_virtual_ip_without_a_chain_for_all_received_packets() {
+fn overtaken_fragments_reach_a_virtual_ip_without_a_chain_before_connection_tracking() {
     const NOTRACK: &str = "nft 'table ip admin { chain raw { type filter hook prerouting priority -300; udp dport 80 notrack; }; }'";
     let scene = Scene::with_proxy("");
     let script = scene.0.shared("overtaken.py");
     std::fs::write(script, include_str!("overtaken.py")).expect("a script");
     let send = "docker run --rm --interactive --network ours box:1 python3 -S - proxy </share/overtaken.py";
+    // Only the chain `steer` stays, which compares one address behind connection tracking.
     scene.await_absence(
         A,
-        "nft list table ip overlay",
+        "nft list table ip overlay | grep --invert-match 'prerouting priority 500;'",
         "type filter hook prerouting",
     );
 
@@ -305,13 +306,13 @@ fn a_rule_for_our_gateway_is_reported(scene: &Scene) {
         A,
         "iptables --insert DOCKER-USER --in-interface ovgw --destination 203.0.113.9 --jump DROP
         if overlay doctor >/tmp/doctor; then exit 1; fi
-        grep 203.0.113.9 /tmp/doctor; grep 'outside.gateway' /tmp/doctor
+        tr -s ' \\n' ' ' </tmp/doctor | grep 'add .ip daddr 203.0.113.9 iifname \"docker_gwbridge'
         iptables --insert DOCKER-USER --in-interface docker_gwbridge --destination 203.0.113.9 --jump DROP
         overlay doctor",
     );
     scene.sh(
         A,
-        r"pool=$(ip -4 route show dev ovgw | grep -o '^[0-9.]*/[0-9]*')
+        r"pool=$(ip -4 route show via 169.254.53.54 | grep -o '^[0-9.]*/[0-9]*')
         iptables --insert DOCKER-USER --source $pool --destination 203.0.113.10 --jump DROP
         if overlay doctor >/tmp/doctor; then exit 1; fi
         grep 203.0.113.10 /tmp/doctor
@@ -673,8 +674,8 @@ fn a_new_host_only_chooses_its_gateway_by_a_firewall_that_it_has_read() {
     scene.0.form_docker_swarm().expect("Docker Swarm");
     scene.sh(A, &format!(
         r#"nft 'table inet fleet {{
-            set containers {{ type ifname; elements = {{ "ovgw" }}; }}
-            chain forward {{ type filter hook forward priority -10; iifname @containers ip daddr {CLIENT} drop; }}
+            set containers {{ type ipv4_addr; flags interval; elements = {{ 172.18.128.0/17 }}; }}
+            chain forward {{ type filter hook forward priority -10; ip saddr @containers ip daddr {CLIENT} drop; }}
         }}'
         docker network create --driver overlay-ebpf:latest --attachable ours
         {SERVICE} --name elsewhere --network ours --constraint node.hostname==b box:1

@@ -8,6 +8,7 @@ mod abilities;
 mod absent_agent;
 mod administrator;
 mod apps;
+mod bridge;
 mod dense;
 mod deployments;
 mod dns_rules;

@@ -60,38 +60,58 @@ const RECIPES: &[&[&str]] = &[
     ],
     &["nat PREROUTING -s NET -p tcp --dport 80 -j REDIRECT --to-ports 80"],
     &["raw PREROUTING -s NET -p udp -j DROP"],
-    &["raw PREROUTING -s NET -d 192.0.2.0/24 -p tcp -j DROP"],
+    &[BY_MASQUERADED],
     &["raw PREROUTING -i eth0 -d NET -j DROP"],
-    &[SKIPPED],
+    &["nat PREROUTING -i eth0 -p tcp --dport 8080:9080 -j REDIRECT --to-ports 9"],
     &["raw PREROUTING -d 172.18.0.1 -p tcp --dport 80 -j DROP"],
     &["mangle PREROUTING -d NET -p udp --dport 80 -j DROP"],
-];
-
-/// Only Docker's gateway gives these the same effect on both drivers.
-const RECIPES_FOR_THE_BRIDGE: &[&[&str]] = &[
     &[
         "filter INPUT -i docker_gwbridge -j ACCEPT",
         "filter INPUT ! -i lo -p tcp --dport 80 -j DROP",
     ],
     &["filter INPUT -i docker_gwbridge -p udp -j REJECT"],
-    &[
-        "filter INPUT -i lo -j ACCEPT",
-        "filter INPUT -d 127.0.0.0/8 -j REJECT",
-    ],
-    &["filter OUTPUT -o docker_gwbridge -p tcp --dport 80 -j REJECT"],
     &["filter DOCKER-USER -i docker_gwbridge -d 192.0.2.0/24 -p tcp --dport 80 -j REJECT"],
     &["filter DOCKER-USER -i eth0 -o docker_gwbridge -m conntrack --ctstate NEW -j DROP"],
     &[
         "filter DOCKER-USER -i docker_gwbridge -j RETURN",
         "filter DOCKER-USER -m conntrack --ctstate NEW -j DROP",
     ],
+    &["nat OUTPUT -p tcp --dport 8080:9080 -j REDIRECT --to-ports 80"],
+    &["nat PREROUTING -i docker_gwbridge -p udp -j DNAT --to-destination 172.17.0.1"],
+    &["raw PREROUTING -i docker_gwbridge -p udp -j DROP"],
+    // These are about the routing mesh.
+    &["filter DOCKER-USER -d 172.18.0.2 -p tcp --dport 8508:8510 -j REJECT"],
+    &["filter DOCKER-USER -s 172.18.0.2 -p udp -j DROP"],
+    &[
+        "filter DOCKER-USER -p tcp -m conntrack --ctorigdst 192.0.2.1 --ctorigdstport 8508:8510 -j DROP",
+    ],
+    &["filter DOCKER-USER -p udp -m conntrack --ctreplsrc 172.18.0.2 -j REJECT"],
+    &["filter DOCKER-INGRESS -i eth0 -p udp -j DROP"],
+    &["filter OUTPUT -o docker_gwbridge -d 172.18.0.2 -p udp -j REJECT"],
+    &["nat DOCKER-INGRESS -i eth0 -p tcp -j REDIRECT --to-ports 80"],
+    &["mangle POSTROUTING -o docker_gwbridge -d 172.18.0.2 -p udp -j DROP"],
+    &[
+        "mangle PREROUTING -i eth0 -p tcp --dport 8508:8510 -j CONNMARK --set-mark 9",
+        "filter DOCKER-USER -o docker_gwbridge -m connmark --mark 9 -j REJECT",
+    ],
+    &[
+        "mangle PREROUTING -i eth0 -p udp -m recent --name clients --set",
+        "filter DOCKER-USER -o docker_gwbridge -p udp -m recent --name clients --rcheck -j DROP",
+    ],
+];
+
+/// Only Docker's gateway gives these the same effect on both drivers. They need docker-proxy, Docker's chain for a container's own
+/// ports, or a task that does not see its clients.
+const RECIPES_FOR_DOCKERS_GATEWAY: &[&[&str]] = &[
+    &[
+        "filter INPUT -i lo -j ACCEPT",
+        "filter INPUT -d 127.0.0.0/8 -j REJECT",
+    ],
+    &["filter OUTPUT -o docker_gwbridge -p tcp --dport 80 -j REJECT"],
     &["filter DOCKER -i eth0 ! -s 198.51.100.7 -j DROP"],
     &["filter DOCKER -d NET -p udp -j REJECT"],
     &["nat DOCKER -i eth0 -p tcp -j RETURN"],
-    &["nat OUTPUT -p tcp --dport 8080:9080 -j REDIRECT --to-ports 80"],
-    &["nat PREROUTING -i docker_gwbridge -p udp -j DNAT --to-destination 172.17.0.1"],
-    &["nat POSTROUTING -o docker_gwbridge -j MASQUERADE"],
-    &["raw PREROUTING -i docker_gwbridge -p udp -j DROP"],
+    &[MASQUERADES_CLIENTS],
 ];
 
 /// Options of `docker_gwbridge`, after `com.docker.network.bridge.`. One of each line is drawn; the first is Docker's default.
@@ -114,8 +134,14 @@ const BRIDGE_OPTIONS: [&[&str]; 5] = [
 /// After so many combinations, new hosts get a bridge with other options.
 const COMBINATIONS_FOR_A_BRIDGE: u64 = 20;
 
-/// From the manual: it does not apply to clients of the ports that our gateway publishes.
-const SKIPPED: &str = "nat PREROUTING -i eth0 -p tcp --dport 8080:9080 -j REDIRECT --to-ports 9";
+/// Docker's routing mesh masquerades the host's own clients as the bridge's address, and ours as the node's.
+const BY_MASQUERADED: &str = "raw PREROUTING -s NET -d 192.0.2.0/24 -p tcp -j DROP";
+
+/// Gives outside clients that address, too. Those of our routing mesh keep their own.
+const MASQUERADES_CLIENTS: &str = "nat POSTROUTING -o docker_gwbridge -j MASQUERADE";
+
+/// The published ports of the routing mesh: Docker's, and ours with a task on the same host and on the other.
+const MESH: [u16; 3] = [8508, 8509, 8510];
 
 const SILENCE: Duration = Duration::from_secs(2);
 
@@ -138,7 +164,10 @@ fn ask((_, client, to): &Way, protocol: &str) -> io::Result<String> {
     };
     let answer = String::from_utf8_lossy(&answer[..length]);
     let line = answer.lines().last().ok_or(io::ErrorKind::UnexpectedEof)?;
+    // Only our routing mesh keeps a client's address.
+    let is_mesh = MESH.contains(&to.port());
     Ok(match line.split_once("172.18.") {
+        _ if is_mesh => line.split(' ').take(1).collect(),
         Some((server, rest)) if rest != "0.1" => format!("{server}a container"),
         Some(_) | None => line.to_owned(),
     })
@@ -214,6 +243,35 @@ impl Scene {
         let address = |text: &str| text.parse::<IpAddr>().expect("an address");
         ways.map(|(name, from, to, port)| (name, from.clone(), (address(to), port).into()))
             .into()
+    }
+
+    /// The ways to both routing meshes: from outside, from the host, and from a container on Docker's gateway.
+    fn add_mesh_ways(&self, host: &Namespace, ways: &mut [Vec<Way>; 2]) {
+        // That host also stands for a neighbour with a route to the first one's bridge.
+        self.sh(B, "docker network create --subnet 172.31.0.0/16 --opt com.docker.network.bridge.name=docker_gwbridge docker_gwbridge");
+        self.join_docker(B, A);
+        for (port, name) in MESH[1..].iter().zip(NAMES) {
+            self.sh(A, &format!(
+                "{SERVICE} --name mesh-{name} --hostname task --network ours --constraint node.hostname=={name} \
+                --publish {port}:80 --publish {port}:80/udp box:1"
+            ));
+            self.await_success(A, &format!("curl --max-time 2 127.0.0.1:{port}"));
+        }
+        self.imitate_dockers_mesh("task", &MESH);
+        self.await_success(A, &format!("curl --max-time 2 127.0.0.1:{}", MESH[0]));
+        let own: IpAddr = self.0.address(A).parse().expect("an address");
+        let (outside, task) = (self.client(), ways[0][0].1.clone());
+        let [dockers, local, remote] = MESH;
+        for (ways, [near, far]) in ways.iter_mut().zip([[dockers; 2], [local, remote]]) {
+            let all = [
+                ("mesh: from outside", &outside, own, near),
+                ("mesh: from outside, to the other host", &outside, own, far),
+                ("mesh: from the host", host, own, near),
+                ("mesh: from localhost", host, [127, 0, 0, 1].into(), far),
+                ("mesh: from a task", &task, own, near),
+            ];
+            ways.extend(all.map(|(name, from, to, port)| (name, from.clone(), (to, port).into())));
+        }
     }
 
     /// Each task is asked at its address on the bridge: by the other one, and by a neighbour of the host that has a route.
@@ -309,7 +367,7 @@ fn compare_on_new_hosts(
         scene.0.address(A),
         "docker run --detach --network host box:1",
     );
-    scene.sh(A, overlay_tests::debian::docker::INSTALL_PACKAGE);
+    scene.install();
     if keeps_our_gateway {
         scene.sh(A, "echo 'outside: {gateway: overlay}' >>/etc/overlay/agent.yaml; systemctl restart overlay-agent");
     }
@@ -325,7 +383,7 @@ fn compare_on_new_hosts(
     let recipes = [
         RECIPES,
         if is_dockers {
-            RECIPES_FOR_THE_BRIDGE
+            RECIPES_FOR_DOCKERS_GATEWAY
         } else {
             &[]
         },
@@ -347,6 +405,7 @@ fn compare_on_new_hosts(
             scene.await_success(A, &format!("curl --max-time 2 127.0.0.1:{digit}080"));
         }
     }
+    scene.add_mesh_ways(&host, &mut ways);
     let [dockers, ours] = ways;
 
     let (mut rules, mut outcomes) = (Vec::new(), BTreeSet::new());
@@ -363,18 +422,39 @@ fn compare_on_new_hosts(
                 .map(|ways| scope.spawn(|| observe(ways)))
                 .map(|it| it.join().expect("no panic"))
         });
-        let way = "tcp from outside";
-        if !is_dockers && has(SKIPPED) && observed.remove(way) != expected.remove(way) {
-            scene.sh(A, "overlay doctor --format json | grep -F 8080-9080");
+        // From the manual: such a reset does not come from the address of our gateway.
+        if !is_dockers && has("tcp-reset") {
+            for fate in [&mut expected, &mut observed] {
+                let outcome = fate.get_mut("tcp to the gateway").expect("a way");
+                if outcome.starts_with("fails") {
+                    "fails".clone_into(outcome);
+                }
+            }
         }
-        assert_eq!(observed, expected, "{options:?}, step {step}: {rules:#?}");
-        // Options of the bridge may close the other ways.
+        let by_masqueraded = has(BY_MASQUERADED.split_once("NET").expect("a range").1);
+        let is_comparable = |way: &String, _: &mut String| {
+            let is_masqueraded = !way.contains("outside") || has(MASQUERADES_CLIENTS);
+            // Without `br_netfilter`, Docker's routing mesh does not answer the bridge's containers.
+            !(garbles_resets && way.ends_with("mesh: from a task")
+                || by_masqueraded && way.starts_with("tcp mesh") && is_masqueraded)
+        };
+        expected.retain(is_comparable);
+        observed.retain(is_comparable);
+        let differences = expected.iter().filter(|(way, it)| observed[*way] != **it);
+        let differences = differences.map(|(way, it)| format!("{way}: {} for {it}", observed[way]));
+        let differences: Vec<String> = differences.collect();
+        assert_eq!(differences, [""; 0], "{options:?}, step {step}: {rules:#?}");
+        // Options of the bridge may close the other ways. Without masquerading, Docker 28 drops the replies from the outside.
         let open = if options.is_some() { "tcp to" } else { "tcp" };
-        let has_failed =
-            |(way, it): (&String, &String)| way.starts_with(open) && it.contains("fails");
+        let is_bare = options.is_some_and(|it| it.contains(&"enable_ip_masquerade=false"));
+        let has_failed = |(way, it): (&String, &String)| {
+            way.starts_with(open)
+                && it.contains("fails")
+                && !(is_bare && way == "tcp to the outside")
+        };
         assert!(
             step > 0 || !observed.iter().any(has_failed),
-            "{observed:#?}"
+            "{options:?}: {observed:#?}"
         );
         outcomes.insert(observed);
         scene.apply(" -D ", &rules);

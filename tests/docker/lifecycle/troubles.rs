@@ -323,22 +323,13 @@ fn closed_paths(scene: &Scene) {
 }
 
 fn mistakes_on_hosts(scene: &Scene) {
-    // Docker's gateway has no such trouble.
-    scene.sh(
-        B,
-        "echo 'outside: {gateway: overlay}' >>/etc/overlay/agent.yaml; systemctl restart overlay-agent",
-    );
-    let for_database = |rest| format!("iptables -I INPUT -p tcp --dport 5432 {rest}\n");
+    let ban = |interface| format!("iptables -I DOCKER-USER -o {interface} -s 203.0.113.9 -j DROP");
     on_host(
         scene,
         B,
-        &(for_database("-j DROP") + &for_database("-i docker_gwbridge -j ACCEPT")),
-        (
-            Fail,
-            "closed to containers of this driver",
-            "the interface ovgw",
-        ),
-        &for_database("-i ovgw -j ACCEPT"),
+        &ban("ovgw"),
+        (Fail, "firewall rules do not apply", "docker_gwbridge"),
+        &ban("docker_gwbridge"),
     );
     let enable = "overlay-agent enable-plugin";
     on_host(

@@ -80,7 +80,12 @@ fn transit_addresses_follow_dockers_bridges() {
             (both(&scene.own)[0], 8080),
         );
         assert_eq!(client, both(&scene.outside)[0]);
-        assert_eq!(scene.script("ip -4 route show dev ovgw").lines().count(), 2);
+        let routes = scene.script("ip -4 route show proto static");
+        let has_bridge = scene.script("ip link").contains("docker_gwbridge");
+        // On the bridge, the route to the pool also serves its first address.
+        let count = routes.lines().count();
+        assert!(count == 2 || has_bridge && count == 1, "{routes}");
+        assert_eq!(routes.contains("ovgw"), !has_bridge, "{routes}");
     };
     expect("250.111.0.1", GATEWAYS[0]);
 

@@ -146,7 +146,7 @@ fn forbid_forwarding(namespace: &Namespace) -> Result<()> {
     nft(
         namespace,
         "table inet theirs { chain f { type filter hook forward priority filter; policy drop; \
-         iifname ovgw accept; oifname ovgw accept; }; }",
+         iifname { ovgw, docker_gwbridge } accept; oifname { ovgw, docker_gwbridge } accept; }; }",
     )
 }
 

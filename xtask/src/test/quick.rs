@@ -95,6 +95,7 @@ pub(super) const FEATURES: &[&str] = &[
     "abilities::without_the_socket_programs",
     "docker_serves_the_ports_and_the_egress",
     "policies_hold_at_dockers_gateway",
+    "the_routing_mesh_passes_the_rules_for_dockers",
     "guarding::",
     "short_history_of_faults",
     "with_docker_26",

@@ -82,8 +82,8 @@ pub use tables::{
     PolicyEntry, PortsKey, Replier, ReplyPathEntry, RouteEntry, RuleKey, Target,
 };
 pub use transit::{
-    TransitPools, free_transit_pool, last_transit_position, transit_address, transit_conflict,
-    transit_position, upper_transit_pool,
+    DockerBridge, TransitPools, free_transit_pool, last_transit_position, transit_address,
+    transit_conflict, transit_position, upper_transit_pool,
 };
 pub use underlay::{HostPolicy, UnderlayRoute, is_link_local};
 

@@ -54,6 +54,21 @@ pub struct TransitPools {
     pub docker_range: Option<IpNet>,
     /// The address at which Docker's containers know their host, unless that keeps the addresses of 0.4.0.
     pub docker_host: Option<IpAddr>,
+    /// `None` on a host without it, and where Docker's rules for it allow no exception.
+    pub bridge: Option<DockerBridge>,
+}
+
+/// `docker_gwbridge`. The agent's gateway becomes a port of it, so that the host's firewall sees its packets there.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct DockerBridge {
+    pub ifindex: u32,
+    pub is_up: bool,
+    /// Whether it has an IPv6 address.
+    pub has_ipv6: bool,
+    /// Whether the gateway is a port already. A full bridge refuses it.
+    pub is_joined: bool,
+    /// The address to which Docker translates the clients of its routing mesh, once the gateway is a port.
+    pub sandbox: Option<Ipv4Addr>,
 }
 
 impl TransitPools {
@@ -74,6 +89,16 @@ impl TransitPools {
     pub fn need_alias(self) -> bool {
         let is_foreign = |pool| !DOCKERS_USUAL.contains(&pool);
         self.are_legacy || self.docker_range.is_none() && self.ipv4.is_some_and(is_foreign)
+    }
+
+    /// Whether the host's firewall sees the gateway's packets at Docker's bridge.
+    pub fn are_on_bridge(self) -> bool {
+        self.bridge.is_some_and(|it| it.is_joined)
+    }
+
+    /// See [`DockerBridge::sandbox`].
+    pub fn sandbox(self) -> Option<Ipv4Addr> {
+        self.bridge?.sandbox
     }
 
     /// The pools that exist, IPv4 first.

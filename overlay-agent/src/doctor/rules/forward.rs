@@ -13,15 +13,15 @@ use super::{
     ANY_PORT, NAME, anywhere,
     doubts::Doubts,
     evaluate::{Rule, Rules, Verdict},
-    packet::{Packet, Path},
+    packet::{Packet, Path, has_alias, is_gateway},
 };
 use crate::{
     doctor::{fail, finding, some_of, warn},
     host_network::{
-        GATEWAY_NAME, docker_gateway,
+        docker_gateway,
         docker_ranges::bridge,
         firewall::{DOCKER_USER, Firewall, Opening, nft_command},
-        front, interface_name, is_our_name,
+        front, gateway_name, interface_name, is_our_name,
         routes::everywhere,
     },
     shared::Shared,
@@ -102,7 +102,7 @@ pub(super) fn checks(
         let mut senders = Vec::from_iter(
             transit_address(pool, 1)
                 .filter(|_| is_egress_ours)
-                .map(|it| (it, GATEWAY_NAME)),
+                .map(|it| (it, gateway_name(pools))),
         );
         if is_ipv4 && gateway == Some(HostGateway::Docker) {
             senders.extend(docker_task().map(|it| (it, docker_gateway::NAME)));
@@ -126,15 +126,15 @@ pub(super) fn checks(
 }
 
 /// The closed chains that nft does not list.
-pub(super) fn openings(firewall: &Firewall) -> impl Iterator<Item = Check> {
-    firewall.legacy_openings().map(|Opening { chain, commands }| {
-        let detail = format!("{chain} drops what it does not know, and lacks a rule for packets from or to {GATEWAY_NAME}");
+pub(super) fn openings(firewall: &Firewall, gateway: &str) -> impl Iterator<Item = Check> {
+    firewall.legacy_openings(gateway).map(move |Opening { chain, commands }| {
+        let detail = format!("{chain} drops what it does not know, and lacks a rule for packets from or to {gateway}");
         fail(NAME, detail, remedy(&commands))
     })
 }
 
 /// The address of a container on Docker's gateway: the first one, behind those of the host and the routing mesh.
-pub(super) fn docker_task() -> Option<IpAddr> {
+fn docker_task() -> Option<IpAddr> {
     let host = bridge(&mut Socket::open().ok()?, docker_gateway::NAME).ok()??;
     host.hosts().nth(2)
 }
@@ -185,7 +185,7 @@ fn egress<'a>(
     uplink: &'a Uplink,
     devices: &'a [String],
 ) -> [Traffic<'a>; 2] {
-    let (is_ipv4, has_alias) = (container.is_ipv4(), pools.need_alias());
+    let (is_ipv4, has_alias) = (container.is_ipv4(), has_alias(pools, container));
     let request = |server, device| Packet {
         has_alias,
         ..Packet::new(container, server, Path::Forward(gateway, device))
@@ -230,18 +230,19 @@ fn egress<'a>(
 
 /// The requests of clients to any port of the routing mesh, and their replies.
 fn ingress<'a>(pools: TransitPools, uplink: &'a Uplink, devices: &'a [String]) -> [Traffic<'a>; 2] {
-    let (is_ipv4, has_alias) = (uplink.address.is_ipv4(), pools.need_alias());
+    let (is_ipv4, gateway) = (uplink.address.is_ipv4(), gateway_name(pools));
     let mesh = front(pools, is_ipv4);
+    let has_alias = has_alias(pools, mesh);
     let request = |client, device| Packet {
         original: Some((uplink.address, None)),
         has_alias,
-        ..Packet::new(client, mesh, Path::Forward(device, GATEWAY_NAME))
+        ..Packet::new(client, mesh, Path::Forward(device, gateway))
     };
     let reply = |client, device| Packet {
         port: Some(ANY_PORT),
         is_established: true,
         has_alias,
-        ..Packet::new(mesh, client, Path::Forward(GATEWAY_NAME, device))
+        ..Packet::new(mesh, client, Path::Forward(gateway, device))
     };
     let devices = with_uplink(uplink, devices);
     [
@@ -357,6 +358,7 @@ fn published(
         let at_port = |packet: &Packet<'_>| {
             rules.verdict(&Packet {
                 destination,
+                has_alias: has_alias(pools, destination),
                 protocol: &protocol,
                 port: Some(port),
                 original: Some((address, Some(key.port))),
@@ -447,10 +449,6 @@ fn command(packet: &Packet<'_>, rule: &Rule) -> String {
     let devices = matches(|side, name| format!("{side}ifname \"{name}\" "));
     let state = state("ct state established,related ");
     nft_command(&format!("{place} {devices}{state}accept"))
-}
-
-fn is_gateway(device: &str) -> bool {
-    [GATEWAY_NAME, docker_gateway::NAME].contains(&device)
 }
 
 fn remedy(commands: &[String]) -> String {

@@ -3,7 +3,7 @@
 mod doubts;
 mod evaluate;
 mod forward;
-mod input;
+mod loopback;
 mod missed;
 mod packet;
 mod prerouting;
@@ -22,15 +22,14 @@ pub(crate) use self::evaluate::Verdict;
 use self::{
     doubts::Doubts,
     evaluate::Rules,
-    packet::{Packet, Path},
+    packet::{Packet, Path, has_alias},
 };
 use super::{ok, some_of, subnets::subnets, warn};
 use crate::{
     host_network::{
         DNS_ADDRESSES, GATEWAY_NAME, docker_gateway,
         firewall::{DOCKER_USER, Firewall, legacy_listings, listing::Ruleset},
-        front, host_address, is_own_table, nft_text,
-        port_users::Listeners,
+        front, gateway_name, host_address, is_own_table, nft_text,
         routes::anywhere,
     },
     shared::Shared,
@@ -60,11 +59,7 @@ struct Requirement<'a> {
     packet: Packet<'a>,
 }
 
-pub(crate) fn firewall(
-    shared: &Shared,
-    cluster: Option<ClusterPorts>,
-    listeners: &Listeners,
-) -> Vec<Check> {
+pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Check> {
     let Some(ruleset) = foreign_rules() else {
         let detail = "cannot tell whether a firewall rule blocks overlay traffic, because nft does not list the rules";
         return vec![warn(
@@ -99,20 +94,17 @@ pub(crate) fn firewall(
         &mut doubts,
     ));
     let firewall = Firewall::read();
-    checks.extend(forward::openings(&firewall).filter(|_| shared.transit_pools().is_some()));
+    let gateway = gateway_name(shared.transit_pools().unwrap_or_default());
+    checks
+        .extend(forward::openings(&firewall, gateway).filter(|_| shared.transit_pools().is_some()));
     checks.extend(unseen_bans(
         &ruleset,
-        &firewall,
+        (gateway == GATEWAY_NAME).then_some(&firewall),
         is_egress_dockers.then_some(has_ports),
     ));
-    let at_host = shared
-        .transit_pools()
-        .filter(|_| !is_egress_dockers)
-        .and_then(|pools| input::checks(&rules, pools, listeners, &mut doubts));
-    checks.extend(at_host.into_iter().flatten());
     let pools = shared.transit_pools().filter(|_| has_ports);
-    checks.extend(pools.and_then(|pools| input::loopback(&rules, pools, &mut doubts)));
-    checks.extend(flowtable(&ruleset));
+    checks.extend(pools.and_then(|pools| loopback::check(&rules, pools, &mut doubts)));
+    checks.extend(flowtable(&ruleset, gateway));
     checks.extend(prerouting::at_ports(shared, &ruleset));
     checks.extend(unseen_sources(shared, &ruleset));
     checks.extend(doubts.checks());
@@ -135,12 +127,12 @@ pub(crate) fn firewall(
 }
 
 /// Offloaded packets skip the agent's rules, too.
-fn flowtable(ruleset: &Ruleset) -> Option<Check> {
+fn flowtable(ruleset: &Ruleset, gateway: &str) -> Option<Check> {
     let chain = ruleset.chains.iter().find(|chain| {
         let mut rules = chain
             .rules
             .iter()
-            .take_while(|rule| !rule.contains(GATEWAY_NAME));
+            .take_while(|rule| !rule.contains(gateway));
         rules.any(|rule| rule.contains("flow add @"))
     })?;
     Some(warn(
@@ -149,15 +141,15 @@ fn flowtable(ruleset: &Ruleset) -> Option<Check> {
             "chain {} offloads connections to a flowtable, which stalls those to published ports",
             chain.name
         ),
-        format!("add `iifname != {GATEWAY_NAME} oifname != {GATEWAY_NAME}` to that rule"),
+        format!("add `iifname != {gateway} oifname != {gateway}` to that rule"),
     ))
 }
 
 /// Rules that are meant for forwarded packets, and miss ours. `only_ports` is set if containers use Docker's gateway, and says
-/// whether ours has published ports.
+/// whether ours has published ports. `firewall` is `None` if our gateway is a port of Docker's bridge.
 fn unseen_bans(
     ruleset: &Ruleset,
-    firewall: &Firewall,
+    firewall: Option<&Firewall>,
     only_ports: Option<bool>,
 ) -> impl Iterator<Item = Check> {
     let sides: &[&str] = match only_ports {
@@ -170,8 +162,8 @@ fn unseen_bans(
     } else {
         "the published ports and containers"
     };
-    let for_docker = firewall
-        .bans()
+    let for_docker = (firewall.into_iter())
+        .flat_map(Firewall::bans)
         .filter(|rule| missed::names_docker(rule, sides));
     let found = [
         (
@@ -241,9 +233,10 @@ fn for_containers(shared: &Shared) -> String {
             docker_gateway::NAME
         );
     }
+    let gateway = gateway_name(pools);
     let pools: Vec<String> = pools.iter().map(|pool| pool.to_string()).collect();
     format!(
-        "; for all containers, use `-i {GATEWAY_NAME}` in {DOCKER_USER}, `iif {GATEWAY_NAME}` in `ip rule`, and elsewhere the source {}",
+        "; for all containers, use `-i {gateway}` in {DOCKER_USER}, `iif {gateway}` in `ip rule`, and elsewhere the source {}",
         pools.join(" or ")
     )
 }
@@ -260,7 +253,7 @@ pub(crate) fn verdict_for_container(
     let packet = Packet {
         protocol: &to.protocol.to_string(),
         port: Some(to.port),
-        has_alias: pools.need_alias(),
+        has_alias: has_alias(pools, source),
         ..Packet::new(source, to.address, path)
     };
     Some(Rules::new(&foreign_rules()?).verdict(&packet))
@@ -278,11 +271,11 @@ pub(crate) fn verdict_for_client(
         protocol: &to.protocol.to_string(),
         port: Some(seen),
         original: Some((to.address, Some(to.port))),
-        has_alias: pools.need_alias(),
+        has_alias: has_alias(pools, front(pools, client.is_ipv4())),
         ..Packet::new(
             client,
             front(pools, client.is_ipv4()),
-            Path::Forward(device, GATEWAY_NAME),
+            Path::Forward(device, gateway_name(pools)),
         )
     };
     Some(Rules::new(&foreign_rules()?).verdict(&packet))
@@ -301,14 +294,15 @@ fn container_requirements(
     pools: TransitPools,
     is_gateway_used: bool,
 ) -> Vec<Requirement<'_>> {
+    let gateway = gateway_name(pools);
     let mut requirements = Vec::new();
     let allow = |what: &str| format!("allow packets with `{what}` before that rule");
     for container in pools.iter().filter_map(|pool| transit_address(pool, 1)) {
         let is_ipv4 = container.is_ipv4();
-        let (host, at_gateway) = (host_address(pools, is_ipv4), Path::In(Some(GATEWAY_NAME)));
+        let (host, at_gateway) = (host_address(pools, is_ipv4), Path::In(Some(gateway)));
         let request = Packet {
             port: Some(ANY_PORT),
-            ..Packet::new(host, container, Path::Out(GATEWAY_NAME))
+            ..Packet::new(host, container, Path::Out(gateway))
         };
         let reply = Packet {
             port: Some(ANY_PORT),
@@ -318,9 +312,9 @@ fn container_requirements(
         let both = [
             (
                 reply,
-                format!("iifname {GATEWAY_NAME} ct state established,related"),
+                format!("iifname {gateway} ct state established,related"),
             ),
-            (request, format!("oifname {GATEWAY_NAME}")),
+            (request, format!("oifname {gateway}")),
         ];
         let both = both.into_iter().filter(|_| is_gateway_used);
         requirements.extend(both.map(|(packet, selector)| Requirement {
@@ -338,7 +332,7 @@ fn container_requirements(
         requirements.extend(at_host.map(|address| Requirement {
             impact: "containers cannot resolve names",
             traffic: "DNS queries of containers".to_owned(),
-            remedy: allow(&format!("iifname {GATEWAY_NAME} udp dport {}", dns.port)),
+            remedy: allow(&format!("iifname {gateway} udp dport {}", dns.port)),
             kind: CheckKind::Other,
             packet: Packet {
                 protocol: "udp",

@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 
 use overlay_datapath::bpf::FIREWALL_ALIAS;
+use overlay_model::TransitPools;
 
-use crate::host_network::{GATEWAY_NAME, firewall::listing::Chain};
+use crate::host_network::{GATEWAY_NAME, docker_gateway, firewall::listing::Chain, own_front};
 
 /// The priority at which the kernel looks up a packet's connection.
 const CONNTRACK: i32 = -200;
@@ -56,6 +57,16 @@ pub(super) struct Seen<'a> {
     pub(super) is_translated: Option<bool>,
 }
 
+/// Whether forward rules see the alias in place of this address of a container or of the routing mesh.
+pub(super) fn has_alias(pools: TransitPools, address: IpAddr) -> bool {
+    let is_ours = address == own_front(pools, true) || pools.iter().any(|it| it.contains(&address));
+    pools.need_alias() && is_ours
+}
+
+pub(super) fn is_gateway(device: &str) -> bool {
+    [GATEWAY_NAME, docker_gateway::NAME].contains(&device)
+}
+
 impl<'a> Packet<'a> {
     /// The first packet of a TCP connection to any port.
     pub(super) fn new(source: IpAddr, destination: IpAddr, path: Path<'a>) -> Self {
@@ -102,9 +113,9 @@ impl<'a> Packet<'a> {
             || hook == "postrouting" && chain.priority > Chain::SRCNAT && !chain.is_nat;
         let original = self.original.filter(|_| is_before(Chain::DSTNAT));
         let (destination, port) = original.unwrap_or((self.destination, self.port));
-        let shown = |address: IpAddr, device| {
+        let shown = |address: IpAddr, device: Option<&str>| {
             let is_alias =
-                self.has_alias && is_ipv4 && hook == "forward" && device == Some(GATEWAY_NAME);
+                self.has_alias && is_ipv4 && hook == "forward" && device.is_some_and(is_gateway);
             if is_alias {
                 FIREWALL_ALIAS.into()
             } else {

@@ -16,8 +16,9 @@ use crate::{
     shared::Shared,
 };
 
-/// The agent translates clients first, because Docker's routing mesh would take them. The kernel then skips all later NAT chains.
+/// Unless it shares the address of Docker's routing mesh, the agent translates clients first. The kernel then skips all later NAT chains.
 pub(super) fn at_ports(shared: &Shared, ruleset: &Ruleset) -> Option<Check> {
+    shared.transit_pools().filter(|it| it.sandbox().is_none())?;
     let ports: Vec<PortKey> = shared.summary().ports.keys().copied().collect();
     let mut found = find(ruleset, &ports);
     for listing in legacy_listings("nat") {

@@ -1,20 +1,27 @@
 //! Reads and writes the tables of iptables, in both of its backends.
 
-use std::{fs, io, net::IpAddr};
+use std::{collections::BTreeSet, fs, io};
 
 use ipnet::IpNet;
+use overlay_model::TransitPools;
 use serde_json::Value;
 
 use super::{
     Opening, incompatible,
     nftables::names,
-    placement::{Chains, DOCKER_USER, ISOLATION, OWN_CHAIN, OWN_ISOLATION, OWN_KNOWN, jumps},
+    placement::{
+        Chains, DOCKER_INGRESS, DOCKER_USER, ISOLATION, OWN_CHAIN, OWN_ISOLATION, OWN_KNOWN,
+        OWN_PORTS,
+    },
 };
 use crate::host_network::{
     docker_ranges::BRIDGES,
-    gateway::NEAR,
+    gateway::{NEAR, behind_gateway, front, own_front},
     nft::{self, RulesError},
 };
+
+/// Our chain in the table `raw`. A plain exception for Docker's bridge could not be told from an administrator's.
+const OWN_REPLIES: &str = "OVERLAY-REPLIES";
 
 /// The table `filter` of one backend and family.
 #[derive(Debug)]
@@ -53,13 +60,15 @@ impl Filter {
                 chain,
             ))
         };
-        let own = [OWN_CHAIN, OWN_ISOLATION, OWN_KNOWN].map(|chain| Some((chain, rules(chain)?)));
+        let own = [OWN_CHAIN, OWN_ISOLATION, OWN_KNOWN, OWN_PORTS]
+            .map(|chain| Some((chain, rules(chain)?)));
         let chains = Chains {
             forward: rules_of(&listing, "FORWARD"),
             drops: listing.contains("-P FORWARD DROP"),
             user: rules(DOCKER_USER),
             isolation: rules(ISOLATION[0]),
             has_second_stage: rules(ISOLATION[1]).is_some(),
+            has_ingress: rules(DOCKER_INGRESS).is_some(),
             own: own.into_iter().flatten().collect(),
         };
         let bridge = |rule: &String| Some(rule.strip_prefix("-o ")?.split(' ').next()?.to_owned());
@@ -108,43 +117,80 @@ impl Filter {
     }
 
     /// What the administrator has to add, if `FORWARD` is closed and the agent leaves it so.
-    pub(super) fn opening(&self, has_docker_run: bool) -> Option<Opening> {
+    pub(super) fn opening(&self, has_docker_run: bool, gateway: &str) -> Option<Opening> {
         let Self {
             program, chains, ..
         } = self;
-        let number = chains.closed_at(has_docker_run)? + 1;
-        let command = |rule| format!("{program} -I FORWARD {number} {rule}");
+        let number = chains.closed_at(has_docker_run, gateway)? + 1;
+        let command = |side| format!("{program} -I FORWARD {number} {side} {gateway} -j ACCEPT");
         Some(Opening {
             chain: format!("chain FORWARD of {program}"),
-            commands: jumps("ACCEPT").map(command).into(),
+            commands: ["-i", "-o"].map(command).into(),
         })
     }
 
-    pub(super) fn accept_gateway(&self, has_docker_run: bool, front: IpAddr) -> io::Result<()> {
-        let wanted = self.chains.with_ours(has_docker_run);
+    pub(super) fn has_dockers_mesh(&self) -> bool {
+        self.chains.has_ingress
+    }
+
+    pub(super) fn accept_gateway(
+        &self,
+        has_docker_run: bool,
+        pools: TransitPools,
+    ) -> io::Result<()> {
+        let bridged = pools
+            .bridge
+            .iter()
+            .flat_map(|_| behind_gateway(pools, self.is_v4));
+        let wanted = self
+            .chains
+            .with_ours(has_docker_run, &bridged.collect::<Vec<_>>());
         self.restore("filter", &self.chains.changes(&wanted))?;
         if wanted.behind_docker().is_some() {
-            self.set_raw_rule(Some(front))?;
+            self.set_raw_rules(Some(pools))?;
         }
         Ok(())
     }
 
     /// Docker 28 drops packets for its containers' own addresses before connection tracking. Our published ports keep their
     /// clients' addresses, so replies from the front address need an exception. Returns whether anything has changed.
-    fn set_raw_rule(&self, front: Option<IpAddr>) -> io::Result<bool> {
-        let wanted = front.map(|front| format!("-s {} -i {NEAR} -j ACCEPT", IpNet::from(front)));
+    fn set_raw_rules(&self, pools: Option<TransitPools>) -> io::Result<bool> {
+        let exception = |front, rest: String| format!("-s {} -i {rest}", IpNet::from(front));
+        let plain =
+            pools.map(|it| exception(own_front(it, self.is_v4), format!("{NEAR} -j ACCEPT")));
+        let fronts = pools.filter(|it| it.bridge.is_some()).into_iter();
+        let fronts = fronts.flat_map(|it| [own_front(it, self.is_v4), front(it, self.is_v4)]);
+        let bridged = fronts.map(|it| exception(it, format!("{} -j {OWN_REPLIES}", BRIDGES[0])));
+        let bridged: BTreeSet<String> = bridged.collect();
         let mut present = self.rules_in("raw", "PREROUTING");
-        present.retain(|rule| is_for_front(rule));
-        let stale = present.iter().filter(|it| Some(*it) != wanted.as_ref());
+        let had_chain = present.iter().any(|it| it.ends_with(OWN_REPLIES));
+        let stale = present.extract_if(.., |rule| {
+            is_for_front(rule) && Some(&*rule) != plain.as_ref()
+                || rule.ends_with(OWN_REPLIES) && !bridged.contains(rule)
+        });
         let mut commands: Vec<String> = stale.map(|rule| format!("-D PREROUTING {rule}")).collect();
-        let missing = wanted.filter(|rule| !present.contains(rule));
+        // The administrator's earlier rules go on applying to Docker's routing mesh, which has the same address.
+        let is_dockers = |it: &String| it.contains(" ! -i ") && it.ends_with("-j DROP");
+        let number = present.iter().position(is_dockers).unwrap_or(present.len()) + 1;
+        let added = bridged.iter().filter(|it| !present.contains(it));
+        let added: Vec<String> = added
+            .map(|it| format!("-I PREROUTING {number} {it}"))
+            .collect();
+        if !added.is_empty() {
+            commands.insert(0, format!(":{OWN_REPLIES} - [0:0]"));
+            commands.push(format!("-A {OWN_REPLIES} -j ACCEPT"));
+            commands.extend(added);
+        } else if had_chain && bridged.is_empty() {
+            commands.extend(["-F", "-X"].map(|it| format!("{it} {OWN_REPLIES}")));
+        }
+        let missing = plain.filter(|rule| !present.contains(rule));
         commands.extend(missing.map(|rule| format!("-I PREROUTING {rule}")));
         self.restore("raw", &commands)
     }
 
     pub(super) fn remove_rules(&self) -> io::Result<Option<String>> {
         let changes = self.chains.changes(&self.chains.without_ours());
-        let (had_filter, had_raw) = (self.restore("filter", &changes)?, self.set_raw_rule(None)?);
+        let (had_filter, had_raw) = (self.restore("filter", &changes)?, self.set_raw_rules(None)?);
         if had_raw && self.is_in_nftables() {
             self.remove_empty_raw().map_err(io::Error::other)?;
         }

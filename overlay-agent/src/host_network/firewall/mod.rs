@@ -28,7 +28,9 @@ pub(crate) use self::{
 use super::{
     docker_gateway,
     docker_ranges::{self, BRIDGES},
-    forwarding, front,
+    forwarding,
+    gateway::NEAR,
+    gateway_port,
     rules::DockerRules,
 };
 
@@ -109,8 +111,7 @@ impl Firewall {
 
     /// False after a failure. `overlay doctor` names a chain that still drops the gateway's packets.
     pub(super) fn accept_gateway(&self, pools: TransitPools) -> bool {
-        let filters = (self.filters.iter())
-            .map(|it| it.accept_gateway(self.has_docker_run, front(pools, it.is_v4)));
+        let filters = (self.filters.iter()).map(|it| it.accept_gateway(self.has_docker_run, pools));
         let firewalld = self.chains.iter().filter(|chain| chain.is_firewalld());
         let results = filters.chain(firewalld.map(ForwardChain::open_firewalld));
         let errors: Vec<_> = results.filter_map(Result::err).collect();
@@ -121,10 +122,10 @@ impl Firewall {
     }
 
     /// For the closed chains of iptables-legacy, which nft does not list.
-    pub(crate) fn legacy_openings(&self) -> impl Iterator<Item = Opening> {
+    pub(crate) fn legacy_openings(&self, gateway: &str) -> impl Iterator<Item = Opening> {
         (self.filters.iter())
             .filter(|it| !it.is_in_nftables() && (it.is_v4 || forwarding::is_on(false)))
-            .filter_map(|it| it.opening(self.has_docker_run))
+            .filter_map(move |it| it.opening(self.has_docker_run, gateway))
     }
 
     /// Returns the names of what was removed.
@@ -141,7 +142,12 @@ impl Firewall {
 
 /// False if clients from outside may arrive at a bridge of Docker's, because an administrator has added a NIC to it.
 fn has_only_containers(bridge: &str) -> bool {
-    docker_ranges::ports(bridge).all(|name| name.starts_with("veth"))
+    docker_ranges::ports(bridge).all(|name| name.starts_with("veth") || name == NEAR)
+}
+
+/// Whether Docker's routing mesh has had a port since the boot.
+pub(super) fn has_dockers_mesh() -> bool {
+    Filter::all(None).iter().any(Filter::has_dockers_mesh)
 }
 
 /// Docker's bridges stay until a reboot.
@@ -149,10 +155,15 @@ pub(crate) fn has_docker_run() -> bool {
     BRIDGES.into_iter().any(|name| if_nametoindex(name).is_ok())
 }
 
-/// What [`Firewall::read`] depends on besides nftables.
+/// What the agent's rules depend on besides nftables.
 pub(crate) fn unannounced() -> impl Eq + Send {
     let has_nic = !has_only_containers(docker_gateway::NAME);
-    (has_docker_run(), has_nic, iptables::legacy_rules())
+    (
+        has_docker_run(),
+        has_nic,
+        gateway_port::sandbox(),
+        iptables::legacy_rules(),
+    )
 }
 
 /// The address or prefix that a word of a rule names.

@@ -5,13 +5,19 @@
 
 use std::collections::BTreeMap;
 
-use crate::host_network::gateway::NEAR;
+use ipnet::IpNet;
+
+use crate::host_network::{docker_gateway::NAME as BRIDGE, gateway::NEAR};
 
 pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
 /// Our own chains.
 pub(crate) const OWN_CHAIN: &str = "OVERLAY-FORWARD";
 pub(super) const OWN_ISOLATION: &str = "OVERLAY-ISOLATION";
 pub(super) const OWN_KNOWN: &str = "OVERLAY-CT";
+pub(super) const OWN_PORTS: &str = "OVERLAY-PORTS";
+
+/// It accepts the clients of Docker's routing mesh.
+pub(super) const DOCKER_INGRESS: &str = "DOCKER-INGRESS";
 
 /// Up to Docker 28, the first chain sends packets from each bridge to the second, which drops those for any other bridge.
 pub(super) const ISOLATION: [&str; 2] = ["DOCKER-ISOLATION-STAGE-1", "DOCKER-ISOLATION-STAGE-2"];
@@ -30,6 +36,8 @@ pub(super) struct Chains {
     pub(super) isolation: Option<Vec<String>>,
     /// Whether the second chain of [`ISOLATION`] exists. The first start of Docker 29 after Docker 26 removes only that one.
     pub(super) has_second_stage: bool,
+    /// Whether [`DOCKER_INGRESS`] exists.
+    pub(super) has_ingress: bool,
     pub(super) own: BTreeMap<&'static str, Vec<String>>,
 }
 
@@ -48,14 +56,25 @@ impl Chains {
         theirs
     }
 
-    pub(super) fn with_ours(&self, has_docker_run: bool) -> Self {
+    /// `bridged` has the addresses behind the gateway, if that is a port of Docker's bridge or about to become one.
+    pub(super) fn with_ours(&self, has_docker_run: bool, bridged: &[IpNet]) -> Self {
         let mut wanted = self.without_ours();
+        let known = || vec!["-m conntrack --ctstatus CONFIRMED -j ACCEPT".to_owned()];
+        let all_jumps = |target| {
+            let at_bridge = bridged
+                .iter()
+                .flat_map(|net| bridge_jumps(*net, [target; 2]));
+            jumps(target)
+                .into_iter()
+                .chain(at_bridge)
+                .collect::<Vec<_>>()
+        };
         let has_both_stages = self.isolation.is_some() && self.has_second_stage;
         let end = wanted
             .end()
             .filter(|_| !self.is_administrators(has_docker_run));
         if let Some(place) = wanted.behind_docker().or(end) {
-            wanted.forward.splice(place..place, jumps(OWN_CHAIN));
+            wanted.forward.splice(place..place, all_jumps(OWN_CHAIN));
             if wanted.forward[..place]
                 .last()
                 .is_some_and(|it| it == "-j DOCKER-FORWARD")
@@ -64,8 +83,7 @@ impl Chains {
                 wanted
                     .forward
                     .splice(place - 1..place - 1, jumps(OWN_KNOWN));
-                let known = "-m conntrack --ctstatus CONFIRMED -j ACCEPT";
-                wanted.own.insert(OWN_KNOWN, vec![known.to_owned()]);
+                wanted.own.insert(OWN_KNOWN, known());
             }
             // Docker flushes the first chain when it starts. This keeps unpublished ports closed until the agent follows.
             let isolated = has_both_stages.then(|| format!("-j {}", ISOLATION[1]));
@@ -77,9 +95,19 @@ impl Chains {
                     .collect(),
             );
         }
+        // Docker drops what is for its bridge, unless it has published the port itself.
+        if let Some(place) = wanted.before_docker().filter(|_| !bridged.is_empty()) {
+            let at_bridge = |net: &IpNet| bridge_jumps(*net, [OWN_KNOWN, OWN_PORTS]);
+            (wanted.forward).splice(place..place, bridged.iter().flat_map(at_bridge));
+            // The front address is Docker's, too, and administrators add bans to its chain.
+            let dockers = self.has_ingress.then(|| format!("-j {DOCKER_INGRESS}"));
+            let published = "-m conntrack --ctstate DNAT -j ACCEPT".to_owned();
+            (wanted.own).insert(OWN_PORTS, dockers.into_iter().chain([published]).collect());
+            wanted.own.insert(OWN_KNOWN, known());
+        }
         // Bans are loaded at the boot, but only dockerd adds the jump to them.
-        if wanted.user.is_some() && !wanted.forward.contains(&format!("-j {DOCKER_USER}")) {
-            wanted.forward.splice(0..0, jumps(DOCKER_USER));
+        if wanted.user.is_some() && wanted.bans().is_none() {
+            wanted.forward.splice(0..0, all_jumps(DOCKER_USER));
         }
         if has_both_stages && let Some(rules) = &mut wanted.isolation {
             let end = rules.iter().position(|rule| rule == "-j RETURN");
@@ -96,10 +124,10 @@ impl Chains {
     }
 
     /// Where the administrator has to add rules: `FORWARD` refuses the gateway in a direction, and the agent leaves it so.
-    pub(super) fn closed_at(&self, has_docker_run: bool) -> Option<usize> {
+    pub(super) fn closed_at(&self, has_docker_run: bool, gateway: &str) -> Option<usize> {
         let is_left = self.behind_docker().is_none() && self.is_administrators(has_docker_run);
         self.end()
-            .filter(|_| is_left && !(self.admits("-i") && self.admits("-o")))
+            .filter(|_| is_left && !(self.admits("-i", gateway) && self.admits("-o", gateway)))
     }
 
     /// For a chain without Docker's rules: whether Docker keeps out of it, as with `"iptables": false`, or others' rules say what
@@ -109,13 +137,26 @@ impl Chains {
             .forward
             .iter()
             .any(|rule| always(rule, &FIREWALLD_ENDS));
-        has_docker_run && !is_firewalld || self.admits("-i") || self.admits("-o")
+        has_docker_run && !is_firewalld || self.admits("-i", NEAR) || self.admits("-o", NEAR)
     }
 
-    fn admits(&self, side: &str) -> bool {
-        let gateway = format!("{side} {NEAR} ");
+    fn admits(&self, side: &str, gateway: &str) -> bool {
+        let gateway = format!("{side} {gateway} ");
         (self.forward.iter())
             .any(|it| it.contains(&gateway) && it.ends_with("-j ACCEPT") && !is_ours(it))
+    }
+
+    /// The place of Docker's jump to the bans. While dockerd starts, that is behind `DOCKER-FORWARD`, and does not count.
+    fn bans(&self) -> Option<usize> {
+        let mut first = (self.forward.iter()).take_while(|it| *it != "-j DOCKER-FORWARD");
+        first.position(|it| it.strip_prefix("-j ") == Some(DOCKER_USER))
+    }
+
+    /// The place in `FORWARD` before Docker's own chains, and behind the bans.
+    fn before_docker(&self) -> Option<usize> {
+        let first = self.bans().map_or(0, |it| it + 1);
+        let mut rest = self.forward[first..].iter();
+        Some(first + rest.position(|it| it.contains("-j DOCKER"))?)
     }
 
     /// The place in `FORWARD` behind Docker's last jump.
@@ -173,16 +214,28 @@ pub(super) fn jumps(target: &str) -> [String; 2] {
     ["-i", "-o"].map(|side| format!("{side} {NEAR} -j {target}"))
 }
 
+/// The jumps for packets from and to these addresses on Docker's bridge, as iptables lists them.
+fn bridge_jumps(net: IpNet, [from, to]: [&str; 2]) -> [String; 2] {
+    [
+        format!("-s {net} -i {BRIDGE} -j {from}"),
+        format!("-d {net} -o {BRIDGE} -j {to}"),
+    ]
+}
+
 fn isolation() -> String {
     format!("-i {NEAR} -j {OWN_ISOLATION}")
 }
 
 fn is_ours(rule: &String) -> bool {
-    rule.contains(NEAR)
-        && ([OWN_CHAIN, OWN_KNOWN, DOCKER_USER]
-            .iter()
-            .any(|it| jumps(it).contains(rule))
-            || *rule == isolation())
+    let net = rule.split(' ').nth(1).and_then(|it| it.parse().ok());
+    let leads_to = |target: &&str| {
+        jumps(target).contains(rule)
+            || net.is_some_and(|net| bridge_jumps(net, [target; 2]).contains(rule))
+    };
+    [OWN_CHAIN, OWN_KNOWN, OWN_PORTS, DOCKER_USER]
+        .iter()
+        .any(leads_to)
+        || *rule == isolation()
 }
 
 #[cfg(test)]
@@ -201,8 +254,8 @@ mod tests {
 
     fn place(rules: &[&str], drops: bool, has_docker_run: bool) -> Option<usize> {
         let present = chains(rules, drops);
-        let wanted = present.with_ours(has_docker_run);
-        assert_eq!(wanted.with_ours(has_docker_run), wanted);
+        let wanted = present.with_ours(has_docker_run, &[]);
+        assert_eq!(wanted.with_ours(has_docker_run, &[]), wanted);
         assert_eq!(wanted.without_ours(), present);
         wanted.forward.iter().position(is_ours)
     }
@@ -225,13 +278,67 @@ mod tests {
         assert_eq!(place(&rules("-o docker0 -j DOCKER"), false, true), Some(3));
         let of_28 = rules("-j DOCKER-FORWARD");
         assert_eq!(place(&of_28, false, true), Some(2));
-        let wanted = chains(&of_28, false).with_ours(true).forward;
+        let wanted = chains(&of_28, false).with_ours(true, &[]).forward;
         assert_eq!(
             [&wanted[2..4], &wanted[5..7]],
             [jumps(OWN_KNOWN), jumps(OWN_CHAIN)]
         );
         assert_eq!(place(&["-i docker0 -j ACCEPT"], true, true), None);
         assert_eq!(place(&["-j FORWARD_ZONES"], false, true), Some(0));
+    }
+
+    #[test]
+    fn on_the_bridge_our_ports_are_accepted_behind_the_bans_and_before_dockers_drops() {
+        let front = ["172.18.0.2/32".parse().unwrap()];
+        let [replies, clients] = bridge_jumps(front[0], [OWN_KNOWN, OWN_PORTS]);
+        for (rules, first) in [
+            (["-j DOCKER-USER", BAN, "-j DOCKER-FORWARD"], 2),
+            (
+                ["-j DOCKER-INGRESS", "-j DOCKER-USER", "-j DOCKER-FORWARD"],
+                2,
+            ),
+            (
+                [
+                    "-j DOCKER-USER",
+                    "-j DOCKER-INGRESS",
+                    "-o docker0 -j DOCKER",
+                ],
+                1,
+            ),
+        ] {
+            let present = Chains {
+                has_ingress: true,
+                ..chains(&rules, true)
+            };
+
+            let wanted = present.with_ours(true, &front);
+
+            let mut kept = wanted.forward.iter().filter(|it| !it.contains(NEAR));
+            assert_eq!(
+                (kept.nth(first), kept.next()),
+                (Some(&replies), Some(&clients))
+            );
+            assert_eq!(wanted.own[OWN_PORTS][0], "-j DOCKER-INGRESS");
+            assert_eq!(wanted.with_ours(true, &front), wanted);
+            assert_eq!(wanted.without_ours(), present);
+        }
+    }
+
+    #[test]
+    fn while_dockerd_starts_our_ports_stay_open_behind_the_bans() {
+        let front = "172.18.0.2/32".parse().unwrap();
+        let starting = Chains {
+            user: Some(vec![BAN.to_owned()]),
+            ..chains(&["-j DOCKER-FORWARD", "-j DOCKER-USER"], true)
+        };
+
+        let wanted = starting.with_ours(true, &[front]);
+
+        let inward = wanted.forward.iter();
+        let inward = inward.filter(|it| it.starts_with("-d ") || it.starts_with("-j "));
+        let targets: Vec<_> = inward.filter_map(|it| it.rsplit(' ').next()).collect();
+        assert_eq!(targets[..3], [DOCKER_USER, OWN_PORTS, "DOCKER-FORWARD"]);
+        assert_eq!(wanted.with_ours(true, &[front]), wanted);
     }
 
     #[test]
@@ -245,7 +352,7 @@ mod tests {
                 ..chains(&["-j DOCKER-FORWARD"], true)
             };
 
-            let commands = present.changes(&present.with_ours(true)).join("\n");
+            let commands = present.changes(&present.with_ours(true, &[])).join("\n");
 
             assert!(commands.contains("-A OVERLAY-FORWARD -j ACCEPT"));
             assert_eq!(commands.contains(DOCKER_USER), has_user);
@@ -260,11 +367,11 @@ mod tests {
         let mut present = chains(&["-j ufw-before-forward"], true);
         present.user = Some(Vec::new());
 
-        let mut booting = present.with_ours(false);
+        let mut booting = present.with_ours(false, &[]);
 
         assert_eq!(booting.forward[..2], jumps(DOCKER_USER));
         booting.forward.insert(0, "-j DOCKER-USER".to_owned());
-        let started = booting.with_ours(true).forward;
+        let started = booting.with_ours(true, &[]).forward;
         assert_eq!((started.len(), &started[1..3]), (4, &jumps(OWN_CHAIN)[..]));
     }
 }

@@ -3,23 +3,26 @@
 
 use std::net::IpAddr;
 
-use ipnet::IpNet;
 use overlay_datapath::bpf::FIREWALL_ALIAS;
 
-use super::chains::{Chain, FIRST, hook};
+use super::chains::{Chain, FIRST, Table, hook};
 use crate::host_network::gateway::NEAR;
 
-pub(super) fn chains(pool: IpNet) -> [Chain; 3] {
-    let alias = IpAddr::from(FIREWALL_ALIAS);
-    let before = [("iifname", "saddr"), ("oifname", "daddr")]
-        .map(|(side, field)| format!("{side} \"{NEAR}\" ip {field} set {alias} accept"));
-    let inward = format!("ip daddr {alias} oifname \"{NEAR}\"");
+pub(super) fn chains(table: &Table) -> [Chain; 3] {
+    let (alias, pool) = (IpAddr::from(FIREWALL_ALIAS), table.pool);
+    let before = [(table.coming(), "saddr"), (table.inward(), "daddr")]
+        .map(|(side, field)| format!("{side} ip {field} set {alias} accept"));
+    let inward = format!("ip daddr {alias} oifname {}", table.devices());
+    let outward = match table.pools.bridge {
+        Some(_) => String::new(),
+        None => format!("iifname \"{NEAR}\" "),
+    };
     let behind = vec![
         format!("{inward} ct direction reply ip daddr set ct original ip saddr accept"),
         format!("{inward} ip daddr set ct reply ip saddr accept"),
         // In the other direction, NAT replaces the source anyway.
         format!(
-            "ip saddr {alias} ct direction original iifname \"{NEAR}\" ip saddr set ct original ip saddr"
+            "ip saddr {alias} ct direction original {outward}ip saddr set ct original ip saddr"
         ),
     ];
     // Resets and errors of the target `REJECT`.

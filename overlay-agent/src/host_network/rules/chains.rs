@@ -4,6 +4,9 @@
 //! destination of clients. That of the routing mesh is the front address. Before such a packet enters the gateway, it gets its original
 //! destination back, for the programs.
 //!
+//! On Docker's bridge, the gateway's packets are known by their addresses. Those that `br_netfilter` passes from one port to another
+//! have no input device behind the forward hook.
+//!
 //! All of the host's own packets pass the base chains that are no NAT chains, so those only have cheap tests. The name
 //! of an interface is not one of them.
 
@@ -13,15 +16,18 @@ use ipnet::IpNet;
 use overlay_datapath::bpf::{gateway_address, marks::REASSEMBLE, mesh_source};
 use overlay_model::{Forwarded, TransitPools};
 
-use super::{DockerRules, alias, masquerade};
+use super::{DockerRules, alias, masquerade, steering};
 use crate::host_network::{
     docker_gateway::NAME as BRIDGE,
-    gateway::{DNS_ADDRESSES, NEAR, front, host_address},
+    gateway::{DNS_ADDRESSES, NEAR, front, host_address, own_front},
 };
 
 /// Priorities before and behind those of other programs' forward and postrouting chains.
 pub(super) const FIRST: i32 = -500;
-const LAST: i32 = 500;
+pub(super) const LAST: i32 = 500;
+
+/// The priority of the NAT for published ports on Docker's bridge: behind iptables, and before firewalld.
+const LATE: i32 = -99;
 
 /// Matches for the host's own packets, and for all others.
 const OWN: &str = "meta iif 0";
@@ -72,7 +78,7 @@ pub(super) struct Table {
     pub(super) uses: Uses,
 }
 
-/// What needs base chains before routing. Every packet that the host receives passes these, so a host without either has none.
+/// What needs base chains around connection tracking. Every packet that the host receives passes these, so a host without either has none.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Uses {
     /// False if all containers have Docker's gateway.
@@ -101,7 +107,10 @@ impl Table {
         ]
         .concat();
         if self.is_v4() && self.pools.need_alias() {
-            chains.extend(alias::chains(self.pool));
+            chains.extend(alias::chains(self));
+        }
+        if self.is_steered() {
+            chains.extend(steering::chains(self.front(), self.words().1));
         }
         chains
     }
@@ -110,9 +119,73 @@ impl Table {
         self.pool.addr().is_ipv4()
     }
 
-    /// The family's keyword and the front address.
+    /// The family's keyword, and the address by which the routing mesh's clients are routed.
     pub(super) fn words(&self) -> (&'static str, IpAddr) {
-        (family(self.is_v4()), front(self.pools, self.is_v4()))
+        (family(self.is_v4()), own_front(self.pools, self.is_v4()))
+    }
+
+    pub(super) fn front(&self) -> IpAddr {
+        front(self.pools, self.is_v4())
+    }
+
+    /// Whether the front address is Docker's, too.
+    pub(super) fn is_steered(&self) -> bool {
+        self.front() != self.words().1
+    }
+
+    /// The match for the routing mesh's packets by the front address in this field.
+    fn at_front(&self, field: &str) -> String {
+        let label = self.is_steered().then(steering::is_ours);
+        let address = format!("{} {field} {}", self.words().0, self.front());
+        [Some(address), label]
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join(" ")
+    }
+
+    /// The action for a client of the routing mesh.
+    pub(super) fn translation(&self) -> String {
+        let label = self.is_steered().then(steering::make_ours);
+        let nat = format!("dnat to {}", self.front());
+        [label, Some(nat)]
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join(" ")
+    }
+
+    /// The gateway's interface. Both count, so that no packet is lost while it becomes a port of the bridge.
+    pub(super) fn devices(&self) -> String {
+        match self.pools.bridge {
+            Some(_) => format!("{{ \"{NEAR}\", \"{BRIDGE}\" }}"),
+            None => format!("\"{NEAR}\""),
+        }
+    }
+
+    /// The match for packets from the gateway, up to the forward hook.
+    pub(super) fn coming(&self) -> String {
+        match self.pools.bridge {
+            Some(_) => format!("{} iifname {}", self.outward(), self.devices()),
+            None => self.outward(),
+        }
+    }
+
+    /// The same behind it. `clients` has dropped the packets of others that have such a source.
+    pub(super) fn outward(&self) -> String {
+        self.behind_gateway("saddr", "iifname")
+    }
+
+    /// The match for packets to the gateway, except those that have Docker's front address.
+    pub(super) fn inward(&self) -> String {
+        self.behind_gateway("daddr", "oifname")
+    }
+
+    fn behind_gateway(&self, field: &str, side: &str) -> String {
+        match self.pools.bridge {
+            Some(_) => format!("{} {field} {}", self.words().0, self.inside(&[])),
+            None => format!("{side} \"{NEAR}\""),
+        }
     }
 
     /// The agent's UDP ports. Beside Docker's swarm, gossip has the next port.
@@ -125,7 +198,7 @@ impl Table {
     }
 
     /// The addresses behind the gateway, and `others`.
-    fn inside(&self, others: &[IpAddr]) -> String {
+    pub(super) fn inside(&self, others: &[IpAddr]) -> String {
         let singles = others.iter().copied().chain([self.words().1]);
         let singles = singles.filter(|it| !self.pool.contains(it));
         set(singles.map(IpNet::from).chain([self.pool]))
@@ -140,33 +213,50 @@ impl Table {
         format!("meta mark {REASSEMBLE:#x} dup to {} drop", self.words().1)
     }
 
-    /// The first packets of connections. Docker's chains come later, and may have the same ports.
+    /// The first packets of connections. The first chain that translates one decides. On Docker's bridge, the administrator's
+    /// come first, as they do for Docker's ports. Ours must come before Docker's only if that has another front address.
     fn translating(&self) -> Vec<Chain> {
         let ((ip, front), is_v4) = (self.words(), self.is_v4());
         let (dns, gateway) = (
             DNS_ADDRESSES[usize::from(!is_v4)],
             gateway_address(is_v4).into(),
         );
-        let containers = vec![
+        let mut containers = vec![
             format!("{ip} daddr {} drop", self.inside(&[])),
             format!("udp dport {} drop", self.vxlan_port),
             "fib daddr type != unicast fib daddr type { broadcast, anycast, multicast } drop"
                 .to_owned(),
         ];
+        if self.is_steered() {
+            // Until the programs have Docker's front address, their replies find no connection. They come again with that address.
+            containers.push(format!(
+                "ip saddr {front} ip saddr set {} meta mark set {REASSEMBLE:#x} dup to {front} drop",
+                self.front()
+            ));
+        }
         let routable = if is_v4 {
             "ip daddr != 127.0.0.0/8"
         } else {
             "ip6 saddr != fe80::/10"
         };
         let local = "fib daddr type local goto published";
-        let clients = vec![
+        let mut clients = vec![
             // Connection tracking forgets a dropped packet, so each of these is the first of its connection.
             self.send_back(),
-            format!("iifname \"{NEAR}\" goto containers"),
+            format!("{} goto containers", self.coming()),
             format!("{ip} daddr {} drop", self.inside(&[dns, gateway])),
             format!("{ip} saddr {} drop", self.inside(&[gateway])),
-            format!("{routable} {ip} saddr != {} {local}", self.mesh_source()),
         ];
+        // The bridge's containers gain nothing from what the agent has turned on for it.
+        match self.pools.bridge {
+            Some(_) if is_v4 => clients.extend(
+                ["saddr", "daddr"]
+                    .map(|it| format!("ip {it} 127.0.0.0/8 iifname \"{BRIDGE}\" drop")),
+            ),
+            Some(bridge) if !bridge.has_ipv6 => clients.push(format!("iifname \"{BRIDGE}\" drop")),
+            Some(_) | None => {}
+        }
+        let to_ports = format!("{routable} {ip} saddr != {} {local}", self.mesh_source());
         let own = if is_v4 {
             vec![format!("ip daddr != {dns} {local}")]
         } else {
@@ -176,11 +266,18 @@ impl Table {
                 format!("ip6 daddr {front} goto published"),
             ]
         };
-        vec![
-            ("containers", None, containers),
-            ("clients", Some(hook("nat", "prerouting", -110)), clients),
-            ("own_clients", Some(hook("nat", "output", -110)), own),
-        ]
+        let mut chains = vec![("containers", None, containers)];
+        let is_late = self.is_steered() || !is_v4 && self.pools.are_on_bridge();
+        if is_late {
+            let rules = vec![format!("{} accept", self.coming()), to_ports];
+            chains.push(("late_clients", Some(hook("nat", "prerouting", LATE)), rules));
+        } else {
+            clients.push(to_ports);
+        }
+        let priority = if is_late { LATE } else { -110 };
+        chains.push(("clients", Some(hook("nat", "prerouting", -110)), clients));
+        chains.push(("own_clients", Some(hook("nat", "output", priority)), own));
+        chains
     }
 
     /// The chains around `raw` and connection tracking. Where a container sends to its gateway, others' rules see the host's address
@@ -195,7 +292,7 @@ impl Table {
         let mut first = Vec::from_iter(self.uses.direct_path.then(|| self.send_back()));
         let mut chains = Vec::new();
         if self.pools.docker_host == Some(host) && self.uses.egress {
-            let shown = format!("ip daddr {gateway} iifname \"{NEAR}\"");
+            let shown = format!("ip daddr {gateway} {}", self.coming());
             first.push(format!(
                 "{shown} meta priority set {FOR_GATEWAY} ip daddr set {host}"
             ));
@@ -228,22 +325,27 @@ impl Table {
             )
         };
         // If the route is missing, packets for containers must not leave elsewhere.
+        let devices = self.devices();
         let inward = vec![
-            format!("oifname \"{NEAR}\" goto to_gateway"),
+            format!("oifname {devices} goto to_gateway"),
             "drop".to_owned(),
         ];
-        let last = vec![
+        let mut last = vec![
             format!("{ip} daddr {} goto inward", self.inside(&[])),
             format!("{OWN} accept"),
-            format!("{WITHOUT_NAT} iifname \"{NEAR}\" goto without_nat"),
+            format!("{WITHOUT_NAT} {} goto without_nat", self.outward()),
             // Peers would take these packets for this node's VXLAN.
             vxlan("dport"),
             // The same holds for the replies to these, which a container on another node could send from its published port.
             vxlan("sport"),
         ];
+        if self.is_steered() {
+            last.insert(0, format!("{} goto inward", self.at_front("daddr")));
+            last.push(format!("ip saddr {} ct state invalid drop", self.front()));
+        }
         // The first rule is for the copy that `dup` makes, and the second for a datagram that has skipped `clients`.
         let without_nat = vec![
-            format!("meta mark {REASSEMBLE:#x} oifname \"{NEAR}\" accept"),
+            format!("meta mark {REASSEMBLE:#x} oifname {devices} accept"),
             self.send_back(),
             "drop".to_owned(),
         ];
@@ -269,7 +371,7 @@ impl Table {
     /// The first NAT chain that translates a connection decides. So the administrator's rules, whose usual priority is 100,
     /// come first, except where they would hide a client from its task, or leave a container one of the agent's ports.
     fn masquerading(&self) -> Vec<Chain> {
-        let (ip, front) = self.words();
+        let (ip, to_front) = (self.words().0, self.at_front("daddr"));
         let own_ports = self.own_ports();
         let host = host_address(self.pools, self.is_v4());
         // Docker only hides the host's loopback addresses.
@@ -278,19 +380,27 @@ impl Table {
         } else {
             "ct status dnat"
         };
-        let inward = format!("oifname \"{NEAR}\"");
-        let first = vec![
-            format!("{OWN} {ip} daddr {front} snat to {}", self.mesh_source()),
-            format!("{OWN} {inward} {hidden} snat to {host}"),
-            format!("{RECEIVED} {ip} daddr {front} jump as_node"),
+        let (inward, outward) = (self.inward(), self.outward());
+        let own = match self.pools.bridge {
+            Some(_) => format!("{OWN} fib saddr type local"),
+            None => OWN.to_owned(),
+        };
+        let mut first = vec![
+            format!("{to_front} {own} snat to {}", self.mesh_source()),
+            format!("{inward} {own} {hidden} snat to {host}"),
+            format!("{to_front} jump as_node"),
             format!("{inward} snat to {ip} saddr"),
-            format!("iifname \"{NEAR}\" jump to_strangers"),
-            format!("udp sport {} iifname \"{NEAR}\" goto hide", set(&own_ports)),
+            format!("{outward} jump to_strangers"),
+            format!("udp sport {} {outward} goto hide", set(&own_ports)),
             format!(
                 "udp sport {} iifname \"{BRIDGE}\" oifname != \"{BRIDGE}\" goto hide",
                 set(&own_ports)
             ),
         ];
+        if self.is_steered() {
+            first.push(format!("{to_front} snat to ip saddr"));
+            first.push(format!("ip saddr {} jump forgotten", self.front()));
+        }
         vec![
             ("hide", None, masquerade::rules(&own_ports)),
             ("before_snat", Some(hook("nat", "postrouting", 99)), first),
@@ -304,8 +414,12 @@ impl Table {
         let mut bridges = docker.sealed.clone();
         bridges
             .extend((has_docker_gateway && !docker.has_nic_on_gateway).then(|| BRIDGE.to_owned()));
-        let rule = from_any(&bridges).map(|from| format!("{from} snat to {}", self.mesh_source()));
-        ("as_node", None, Vec::from_iter(rule))
+        // The host's own packets do not come here.
+        let through_bridge =
+            (self.pools.bridge.is_some() && bridges.contains(BRIDGE)).then(|| OWN.to_owned());
+        let senders = from_any(&bridges).into_iter().chain(through_bridge);
+        let rules = senders.map(|from| format!("{from} snat to {}", self.mesh_source()));
+        ("as_node", None, rules.collect())
     }
 
     /// Masquerades what nobody else has. If Docker does it, the administrator's exceptions hold; but it leaves out its own bridge, on
@@ -317,7 +431,10 @@ impl Table {
         let rest = bridge
             .map(|subnet| format!("ip daddr {subnet} "))
             .unwrap_or_default();
-        let rules = vec![format!("iifname \"{NEAR}\" {rest}goto hide")];
+        let mut rules = vec![format!("{} {rest}goto hide", self.outward())];
+        if self.is_steered() {
+            rules.push(format!("{} goto hide", self.at_front("saddr")));
+        }
         ("outside", Some(hook("nat", "postrouting", 199)), rules)
     }
 }

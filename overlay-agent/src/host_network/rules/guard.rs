@@ -1,13 +1,28 @@
 //! The text of the chains that keep a host from routing for others where only the agent has turned forwarding on. Pure.
 
-use super::chains::{Chain, FIRST, hook};
-use crate::host_network::gateway::NEAR;
+use overlay_model::TransitPools;
+
+use super::chains::{Chain, FIRST, family, hook};
+use crate::host_network::{
+    docker_gateway::NAME as BRIDGE,
+    gateway::{NEAR, behind_gateway},
+};
 
 const BETWEEN_BRIDGES: &str = "meta iifkind \"bridge\" meta oifkind \"bridge\"";
 
 /// `unguarded` has, for IPv4 and IPv6, the interfaces whose packets may pass, or `None` for all.
-pub(super) fn chains(unguarded: [Option<Vec<String>>; 2]) -> Option<Vec<Chain>> {
+pub(super) fn chains(
+    unguarded: [Option<Vec<String>>; 2],
+    pools: TransitPools,
+) -> Option<Vec<Chain>> {
     let mut others = Vec::new();
+    let on_bridge = pools.bridge.iter().flat_map(|_| [true, false]);
+    let addresses = on_bridge.flat_map(|is_v4| behind_gateway(pools, is_v4));
+    let ours = addresses.flat_map(|net| {
+        let ip = family(net.addr().is_ipv4());
+        [("saddr", "iifname"), ("daddr", "oifname")]
+            .map(|(field, side)| format!("{ip} {field} {net} {side} \"{BRIDGE}\" accept"))
+    });
     for (family, names) in ["ipv4", "ipv6"].into_iter().zip(unguarded) {
         let Some(names) = names else { continue };
         // nft cannot quote these.
@@ -29,7 +44,7 @@ pub(super) fn chains(unguarded: [Option<Vec<String>>; 2]) -> Option<Vec<Chain>> 
     ];
     (!others.is_empty()).then(|| {
         vec![
-            ("others", None, others),
+            ("others", None, ours.chain(others).collect()),
             ("between_bridges", None, between_bridges),
             (
                 "forwarded",

@@ -6,11 +6,13 @@ mod chains;
 mod guard;
 mod masquerade;
 mod ports;
+mod steering;
 
 use std::{
     collections::{BTreeMap, BTreeSet, hash_map::DefaultHasher},
     hash::{Hash as _, Hasher as _},
     net::{IpAddr, Ipv4Addr},
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use ipnet::IpNet;
@@ -136,7 +138,10 @@ impl Rules {
     }
 
     pub(super) fn ensure_guard(&mut self, forwarding: &Forwarding) -> Result<(), RulesError> {
-        match guard::chains([true, false].map(|is_v4| forwarding.unguarded(is_v4))) {
+        match guard::chains(
+            [true, false].map(|is_v4| forwarding.unguarded(is_v4)),
+            self.pools,
+        ) {
             Some(chains) => self.ensure_table(GUARD, &chains).map(drop),
             None => remove_table(GUARD).map(drop),
         }
@@ -165,6 +170,18 @@ impl Rules {
             .extend(list(family)?.map(|written| (family, written.hash)));
         Ok(Some(listed.map_or(Action::Added, |_| Action::Changed)))
     }
+}
+
+/// Whether the kernel has labels for connections (`CONFIG_NF_CONNTRACK_LABELS`).
+pub(super) fn has_labels() -> bool {
+    static IS_PROVEN: AtomicBool = AtomicBool::new(false);
+    let script = format!(
+        "table ip {TABLE} {{ chain trial {{ {}; }}; }}\n",
+        steering::make_ours()
+    );
+    let has_them = IS_PROVEN.load(Ordering::Relaxed) || nft::try_out(&script).is_ok();
+    IS_PROVEN.store(has_them, Ordering::Relaxed);
+    has_them
 }
 
 /// Removes the tables that are ours; returns their names. Without `nft` there are none.

@@ -2,7 +2,10 @@
 //!
 //! As with Docker, forward rules see the published port of the routing mesh, and the task's port of `-p` and `mode=host`.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr},
+};
 
 use overlay_datapath::bpf::{
     FRONT_IPV6,
@@ -16,12 +19,12 @@ use overlay_model::{BackendId, Forwarded, HostPort, PortKey, Protocol};
 use super::{
     DockerRules,
     chains::{Chain, RECEIVED, Table, WITHOUT_NAT, family, from_any, set},
-    masquerade,
+    masquerade, steering,
 };
 
 pub(super) fn chains(table: &Table, forwarded: &Forwarded, docker: &DockerRules) -> Vec<Chain> {
     let is_own = |key: &&PortKey| key.address.is_ipv4() == table.is_v4();
-    let front = format!("dnat to {}", table.words().1);
+    let front = table.translation();
     let mut published = vec![format!("udp dport {} accept", table.vxlan_port)];
     for keys in [&forwarded.taken, &forwarded.yielded] {
         published.extend(rules(keys.iter().filter(is_own), "accept"));
@@ -67,7 +70,25 @@ pub(super) fn chains(table: &Table, forwarded: &Forwarded, docker: &DockerRules)
         ("to_task", None, to_task(table, forwarded)),
         ("to_gateway", None, to_gateway(table, &of_host)),
         ("to_strangers", None, to_strangers.collect()),
+        // The clients that Docker has translated.
+        ("claimed", None, labels(table, forwarded, "dport")),
+        // A task has sent to a client that connection tracking had forgotten.
+        ("forgotten", None, labels(table, forwarded, "sport")),
     ]
+}
+
+/// Labels the connections at Docker's front address that have one of our ports in this field.
+fn labels(table: &Table, forwarded: &Forwarded, field: &str) -> Vec<String> {
+    let is_shared = |key: &&PortKey| table.is_steered() && key.address == Ipv4Addr::UNSPECIFIED;
+    let ours = forwarded.ports.iter();
+    let ours = ours.filter(|(_, port)| port.is_none() || field == "sport");
+    let mut all = Vec::new();
+    for keys in [&forwarded.taken, &forwarded.yielded] {
+        all.extend(rules(keys.iter().filter(is_shared), "return"));
+    }
+    let ours = ours.map(|(key, _)| key).filter(is_shared);
+    all.extend(rules(ours, &steering::make_ours()));
+    all.iter().map(|it| it.replace("dport", field)).collect()
 }
 
 /// The match for the clients that may not use a port.
@@ -136,7 +157,10 @@ fn to_gateway(table: &Table, of_host: &[(&PortKey, &HostPort)]) -> Vec<String> {
     let (ip, front) = table.words();
     let mut rules = vec![
         format!("{WITHOUT_NAT} {RECEIVED} meta mark != {REASSEMBLE:#x} drop"),
-        format!("{ip} daddr {front} goto true_destination"),
+        format!(
+            "{ip} daddr {} goto true_destination",
+            set(BTreeSet::from([front, table.front()]))
+        ),
     ];
     // The administrator's own translations are no clients of published ports, so policies apply to them.
     let mut lists: BTreeMap<_, Vec<String>> = BTreeMap::new();

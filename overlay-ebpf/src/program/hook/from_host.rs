@@ -175,8 +175,10 @@ fn send_back(
 ) -> Result<Verdict, Reason> {
     let transit = outbound::source(frame, packet.is_v4)?;
     let Some(container) = map::transit::endpoint_of(&transit) else {
-        let ifindex = frame.0.ifindex();
-        return Ok(Verdict::receive(ifindex));
+        // From Docker's bridge, the frame is addressed to the next hop.
+        let node = map::node::get().ok_or(Reason::NoRoute)?;
+        frame.0.store(0, &node.gateway_mac)?;
+        return Ok(Verdict::receive(node.gateway_near));
     };
     let ifindex = map::endpoint::get(container)
         .ok_or(Reason::UnusedTransitAddress)?

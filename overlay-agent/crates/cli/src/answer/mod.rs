@@ -243,7 +243,7 @@ fn filtered<R: output::Row + Filtered>(
 
 /// Docker's routing mesh comes behind the agent's rules, which stay while the agent is down.
 const LEFT_PORTS: &str = "Until then, it keeps the ports that it has published, also those of removed services. To leave all of them to Docker, \
-                          run `nft flush chain ip overlay published; nft flush chain ip6 overlay published`";
+                          run `nft flush chain ip overlay published; nft flush chain ip overlay claimed; nft flush chain ip6 overlay published`";
 
 /// An agent that is not running is reported as a failed check.
 async fn doctor(

@@ -341,8 +341,10 @@ pub trait Underlay {
 /// The gateway between the host and its containers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Gateway {
-    /// Index of the near end, which has addresses and routes.
+    /// Index of the near end, which has addresses.
     pub near: u32,
+    /// Index of the bridge of which that is a port. It then has the routes.
+    pub bridge: Option<u32>,
     /// Index of the far end, into which packets from containers go.
     pub far: u32,
     /// Ethernet address of the near end.

@@ -15,7 +15,7 @@ use nix::libc;
 use overlay_model::Protocol;
 
 use super::{
-    Error, Socket,
+    Error, Socket, if_found,
     message::{Encoded, attribute, find, nested},
 };
 
@@ -33,6 +33,7 @@ const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_REPLY: u16 = 2;
 const CTA_STATUS: u16 = 3;
 const CTA_PROTOINFO: u16 = 4;
+const CTA_NAT_SRC: u16 = 6;
 const CTA_NAT_DST: u16 = 13;
 /// Without a second address or port, a range of NAT has only this one.
 const CTA_NAT_V4_MINIP: u16 = 1;
@@ -40,8 +41,10 @@ const CTA_NAT_V6_MINIP: u16 = 4;
 const CTA_NAT_PROTO: u16 = 3;
 const CTA_PROTONAT_PORT_MIN: u16 = 1;
 const CTA_TIMEOUT: u16 = 7;
+const CTA_MARK: u16 = 8;
 const CTA_ID: u16 = 12;
 const CTA_ZONE: u16 = 18;
+const CTA_LABELS: u16 = 22;
 /// Has the fields to compare for each tuple, under the tuple's own number.
 const CTA_FILTER: u16 = 25;
 /// `CTA_FILTER_F_CTA_IP_SRC`; `_PROTO_NUM` with `_PROTO_DST_PORT` (`net/netfilter/nf_internals.h`).
@@ -68,6 +71,17 @@ const TCP_CONNTRACK_ESTABLISHED: u8 = 3;
 
 /// `IPS_SEEN_REPLY`, `IPS_ASSURED` and `IPS_CONFIRMED`.
 const ESTABLISHED: u32 = 2 | 4 | 8;
+
+/// The one of a connection's 128 labels that is the agent's.
+pub const LABEL: u32 = 117;
+
+/// Where the host has translated a connection's server to.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Receiver {
+    pub address: SocketAddr,
+    /// Whether the connection has the [`LABEL`].
+    pub is_labelled: bool,
+}
 
 /// A connection with the addresses of its first packet, before NAT.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -136,66 +150,95 @@ impl Conntrack {
     }
 
     /// Makes a connection established, whatever its sequence numbers, until the next packet sets its timeout anew. One
-    /// that is not tracked gets an entry that translates its server to `destination`, unless that clashes with another.
+    /// that is not tracked gets an entry that translates its server to `receiver`, unless that clashes with another.
     pub fn establish(
         &mut self,
         connection: &Connection,
-        destination: SocketAddr,
+        receiver: Receiver,
         timeout: Duration,
     ) -> Result<(), Error> {
         let seconds = u32::try_from(timeout.as_secs()).unwrap_or(u32::MAX);
         let mut state = attribute(CTA_TIMEOUT, &seconds.to_be_bytes());
         state.extend(attribute(CTA_STATUS, &ESTABLISHED.to_be_bytes()));
         if i32::from(connection.protocol) == libc::IPPROTO_TCP {
-            state.extend(liberal());
+            state.extend(liberal(TCP_CONNTRACK_ESTABLISHED));
         }
         match self.change(connection, &state, 0) {
             Err(error) if error.is_not_found() => {}
             changed => return changed,
         }
+        self.create(connection, receiver, state)
+    }
+
+    /// Does nothing if a packet has made an entry meanwhile.
+    fn create(
+        &mut self,
+        connection: &Connection,
+        receiver: Receiver,
+        mut state: Vec<u8>,
+    ) -> Result<(), Error> {
         state.extend(connection.tuple(CTA_TUPLE_REPLY, connection.server, connection.client));
-        state.extend(destination_nat(destination));
+        state.extend(nat(CTA_NAT_DST, receiver.address));
+        if receiver.is_labelled {
+            state.extend(attribute(CTA_LABELS, &(1_u128 << LABEL).to_le_bytes()));
+        }
         match self.change(connection, &state, NLM_F_CREATE | NLM_F_EXCL) {
             Err(error) if error.is_exists() => Ok(()),
             created => created,
         }
     }
 
-    /// Removes the selected connections for which `is_stale` holds. It also gets their server after NAT.
+    /// Removes the selected connections for which `is_stale` holds.
     pub fn remove_if(
         &mut self,
         selection: Selection,
-        is_stale: impl Fn(&Connection, SocketAddr) -> bool,
+        is_stale: impl Fn(&Connection, Receiver) -> bool,
     ) -> Result<(), Error> {
-        let deletion = |entry: &[u8]| {
-            let original = required(entry, HEADER, CTA_TUPLE_ORIG)?;
-            let reply = Connection::read(required(entry, HEADER, CTA_TUPLE_REPLY)?)?;
-            if !is_stale(&Connection::read(original)?, reply.client) {
-                return Ok(None);
-            }
-            let mut attributes = attribute(CTA_TUPLE_ORIG | NLA_F_NESTED, original);
-            for kind in [CTA_ID, CTA_ZONE] {
-                if let Some(value) = find(entry, HEADER, kind)? {
-                    attributes.extend(attribute(kind, value));
-                }
-            }
-            Ok(Some(Encoded {
-                kind: DELETE,
-                header: [entry[0], 0, 0, 0],
-                attributes,
-            }))
-        };
-        let deletions = self.socket.dump(&selection.request(), deletion);
-        for deletion in
-            deletions.map_err(|failure| failure.during("list", "the tracked connections"))?
-        {
-            let removed = self.socket.change(deletion, 0);
-            match removed.map_err(|failure| failure.during("remove", "a tracked connection")) {
-                Err(error) if !error.is_not_found() => return Err(error),
-                Ok(()) | Err(_) => {}
-            }
+        let deletions = self.list(selection, |entry, connection, receiver| {
+            (is_stale(&connection, receiver).then(|| deletion(entry))).transpose()
+        })?;
+        deletions.into_iter().try_for_each(|it| self.remove(it))
+    }
+
+    /// Gives translated connections the receiver that `choose` returns for them. They keep their state, and the source that the
+    /// host has given them. The kernel cannot change an entry's NAT, so each is removed and created again.
+    pub fn move_receivers(
+        &mut self,
+        choose: impl Fn(Receiver) -> Option<Receiver>,
+    ) -> Result<(), Error> {
+        let moves = self.list(Selection::All, |entry, connection, receiver| {
+            let chosen = choose(receiver).filter(|_| receiver.address != connection.server);
+            let with = |chosen| Ok((deletion(entry)?, connection, chosen, state_of(entry)?));
+            chosen.map(with).transpose()
+        })?;
+        for (deletion, connection, receiver, state) in moves {
+            self.remove(deletion)?;
+            self.create(&connection, receiver, state)?;
         }
         Ok(())
+    }
+
+    fn list<T>(
+        &mut self,
+        selection: Selection,
+        read: impl Fn(&[u8], Connection, Receiver) -> Result<Option<T>, DecodeError>,
+    ) -> Result<Vec<T>, Error> {
+        let listed = self.socket.dump(&selection.request(), |entry: &[u8]| {
+            let labels = find(entry, HEADER, CTA_LABELS)?.and_then(|it| it.try_into().ok());
+            let receiver = Receiver {
+                address: Connection::read(required(entry, HEADER, CTA_TUPLE_REPLY)?)?.client,
+                is_labelled: labels.is_some_and(|it| u128::from_le_bytes(it) & 1 << LABEL != 0),
+            };
+            let original = required(entry, HEADER, CTA_TUPLE_ORIG)?;
+            read(entry, Connection::read(original)?, receiver)
+        });
+        listed.map_err(|failure| failure.during("list", "the tracked connections"))
+    }
+
+    fn remove(&mut self, deletion: Encoded) -> Result<(), Error> {
+        let removed = self.socket.change(deletion, 0);
+        if_found(removed.map_err(|failure| failure.during("remove", "a tracked connection")))
+            .map(drop)
     }
 
     /// Packets of new connections that were dropped because the table was full, or NAT found no free port.
@@ -233,13 +276,50 @@ impl Conntrack {
     }
 }
 
+/// Those attributes of these kinds that an entry has.
+fn copied(entry: &[u8], kinds: &[u16]) -> Result<Vec<u8>, DecodeError> {
+    let mut attributes = Vec::new();
+    for kind in kinds {
+        if let Some(value) = find(entry, HEADER, *kind)? {
+            attributes.extend(attribute(*kind, value));
+        }
+    }
+    Ok(attributes)
+}
+
+fn deletion(entry: &[u8]) -> Result<Encoded, DecodeError> {
+    let original = required(entry, HEADER, CTA_TUPLE_ORIG)?;
+    let tuple = attribute(CTA_TUPLE_ORIG | NLA_F_NESTED, original);
+    Ok(Encoded {
+        kind: DELETE,
+        header: [entry[0], 0, 0, 0],
+        attributes: [tuple, copied(entry, &[CTA_ID, CTA_ZONE])?].concat(),
+    })
+}
+
+/// What a successor of an entry takes over. The kernel does not list the windows of TCP.
+fn state_of(entry: &[u8]) -> Result<Vec<u8>, DecodeError> {
+    let mut state = copied(entry, &[CTA_TIMEOUT, CTA_MARK, CTA_ZONE])?;
+    let status = parse_u32_be(required(entry, HEADER, CTA_STATUS)?)? & ESTABLISHED;
+    state.extend(attribute(CTA_STATUS, &status.to_be_bytes()));
+    let reply = Connection::read(required(entry, HEADER, CTA_TUPLE_REPLY)?)?;
+    state.extend(nat(CTA_NAT_SRC, reply.server));
+    if let Some(info) = find(entry, HEADER, CTA_PROTOINFO)? {
+        state.extend(match find(info, 0, CTA_PROTOINFO_TCP)? {
+            Some(tcp) => liberal(parse_u8(required(tcp, 0, CTA_PROTOINFO_TCP_STATE)?)?),
+            None => attribute(CTA_PROTOINFO | NLA_F_NESTED, info),
+        });
+    }
+    Ok(state)
+}
+
 /// Accepts segments and resets with any sequence number, and forgets which data awaits an acknowledgement.
-fn liberal() -> Vec<u8> {
+fn liberal(state: u8) -> Vec<u8> {
     let changed =
         IP_CT_TCP_FLAG_BE_LIBERAL | IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED | IP_CT_TCP_FLAG_MAXACK_SET;
     let [forth, back] = CTA_PROTOINFO_TCP_FLAGS
         .map(|direction| attribute(direction, &[IP_CT_TCP_FLAG_BE_LIBERAL, changed]));
-    let state = attribute(CTA_PROTOINFO_TCP_STATE, &[TCP_CONNTRACK_ESTABLISHED]);
+    let state = attribute(CTA_PROTOINFO_TCP_STATE, &[state]);
     nested(
         CTA_PROTOINFO,
         &[nested(CTA_PROTOINFO_TCP, &[state, forth, back])],
@@ -254,10 +334,10 @@ fn address(kinds: [u16; 2], of: SocketAddr) -> Vec<u8> {
     }
 }
 
-fn destination_nat(new: SocketAddr) -> Vec<u8> {
+fn nat(kind: u16, new: SocketAddr) -> Vec<u8> {
     let port = attribute(CTA_PROTONAT_PORT_MIN, &new.port().to_be_bytes());
     let address = address([CTA_NAT_V4_MINIP, CTA_NAT_V6_MINIP], new);
-    nested(CTA_NAT_DST, &[address, nested(CTA_NAT_PROTO, &[port])])
+    nested(kind, &[address, nested(CTA_NAT_PROTO, &[port])])
 }
 
 fn required(message: &[u8], header: usize, kind: u16) -> Result<&[u8], DecodeError> {

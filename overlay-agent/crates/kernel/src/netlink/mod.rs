@@ -44,7 +44,7 @@ mod watch;
 pub(crate) use self::error::Failure;
 pub use self::{
     address::InterfaceAddress,
-    conntrack::{Connection, Conntrack, Selection},
+    conntrack::{Connection, Conntrack, LABEL as CONNTRACK_LABEL, Receiver, Selection},
     error::{Error, if_found},
     features::{Feature, disable_feature, feature, takes_xdp_frames},
     firewall::{FirewallWatcher, ruleset_generation, table_names},

@@ -118,6 +118,27 @@ impl Socket {
                 )
             })
     }
+
+    pub fn delete_neighbour(&mut self, ifindex: u32, address: IpAddr) -> Result<(), Error> {
+        let message = RouteNetlinkMessage::DelNeighbour(request(ifindex, address));
+        self.change(message, 0).map_err(|failure| {
+            let interface = self.describe(ifindex);
+            failure.during("delete", format!("neighbour {address} on {interface}"))
+        })
+    }
+
+    /// Tells a bridge that an Ethernet address is behind this port, whoever else sends from it.
+    pub fn set_station(&mut self, port: u32, mac: MacAddress) -> Result<(), Error> {
+        let mut message = NeighbourMessage::default();
+        message.header.family = AddressFamily::Bridge;
+        message.header.ifindex = port;
+        message.header.state = NeighbourState::Noarp;
+        message.header.flags = NeighbourFlags::Controller | NeighbourFlags::Sticky;
+        message.attributes = vec![NeighbourAttribute::LinkLayerAddress(mac.0.to_vec())];
+        let flags = NLM_F_CREATE | NLM_F_REPLACE;
+        self.change(RouteNetlinkMessage::NewNeighbour(message), flags)
+            .map_err(|failure| failure.during("add", format!("{mac} to {}", self.describe(port))))
+    }
 }
 
 fn request(ifindex: u32, address: IpAddr) -> NeighbourMessage {

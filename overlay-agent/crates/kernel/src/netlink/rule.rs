@@ -44,6 +44,23 @@ impl Socket {
         .map_err(|failure| failure.during("list", "routing rules"))
     }
 
+    /// The priorities of the rules for packets that arrive at an interface, in both families.
+    pub fn rules_for_input(&mut self, interface: &str) -> Result<Vec<u32>, Error> {
+        let all = RouteNetlinkMessage::GetRule(RuleMessage::default());
+        self.dump(&all, |payload| {
+            let (mut priority, mut is_named) = (0, false);
+            for attribute in RuleMessage::parse(payload)?.attributes {
+                if let RuleAttribute::Priority(number) = attribute {
+                    priority = number;
+                } else if let RuleAttribute::Iifname(name) = attribute {
+                    is_named = name == interface;
+                }
+            }
+            Ok(is_named.then_some(priority))
+        })
+        .map_err(|failure| failure.during("list", "routing rules"))
+    }
+
     /// Adds a rule: packets from `source` to `destination` look up their route in `table` first.
     pub fn add_source_rule(
         &mut self,

@@ -82,6 +82,7 @@ impl HostNetwork for FakeHostNetwork {
         let gateway = Gateway {
             has_bans: [false; 2],
             near,
+            bridge: None,
             far: near + 1,
             mac: MacAddress([2, 0, 0, 0, 0, 9]),
             dns: Some(near + 2),

@@ -17,8 +17,14 @@ use crate::control::Tables;
 /// How many slots of a ring the host's rules choose among, for clients that stay with their tasks.
 const SLOTS_FOR_CLIENTS: usize = 256;
 
-/// The address to which the host forwards the clients of the routing mesh. No endpoint has the first one of a pool.
+/// The address to which the host translates the clients of the routing mesh: Docker's own, where it has one.
 pub fn front(pools: TransitPools, is_v4: bool) -> IpAddr {
+    let sandbox = pools.sandbox().filter(|_| is_v4);
+    sandbox.map_or_else(|| own_front(pools, is_v4), IpAddr::V4)
+}
+
+/// The address by which the host routes these clients to the gateway. No endpoint has the first one of a pool.
+pub fn own_front(pools: TransitPools, is_v4: bool) -> IpAddr {
     match pools.ipv4 {
         _ if !is_v4 => FRONT_IPV6.into(),
         Some(pool) if !pools.need_alias() => pool.network(),

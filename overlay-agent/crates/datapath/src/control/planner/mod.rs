@@ -28,7 +28,7 @@ pub mod testing;
 mod tests;
 
 pub use cluster::{Cluster, Plan};
-pub use edge::{forwarded, front, further_gateway};
+pub use edge::{forwarded, front, further_gateway, own_front};
 pub use listeners::{Listeners, RemoteListeners};
 pub use local::{
     REPLY_PATHS, endpoint_rows, interface_row, local_tables, port_keys, published_rows, repliers,

@@ -37,7 +37,12 @@ impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
         pools: TransitPools,
         attachments: impl IntoIterator<Item = &'a Attachment> + Clone,
     ) -> Result<usize, OperationError> {
-        self.pools = pools;
+        let (before, bridge) = (std::mem::replace(&mut self.pools, pools), pools.bridge);
+        if (TransitPools { bridge, ..before }) == pools {
+            // No endpoint changes.
+            let mut repairs = Vec::new();
+            return self.repair_gateway(&mut repairs).map(|()| repairs.len());
+        }
         // The gateway needs other routes.
         self.gateway_mtu = None;
         self.sync(attachments)
@@ -90,7 +95,7 @@ impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
             gateway_mac: Some(gateway.mac),
             front: match planner::front(self.pools, true) {
                 IpAddr::V4(front) if !self.pools.are_legacy => Some(front),
-                IpAddr::V4(_) | IpAddr::V6(_) => None,
+                IpAddr::V4(_) | IpAddr::V6(_) => self.pools.sandbox(),
             },
             direct: self.direct,
             dns_ifindex: gateway.dns.unwrap_or_default(),

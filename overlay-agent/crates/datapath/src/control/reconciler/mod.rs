@@ -213,10 +213,11 @@ impl<D: Datapath, U: Underlay, P: HostNetwork> Reconciler<D, U, P> {
         self.tunnel
     }
 
-    /// Whether this is the vxlan device, or a device of the gateway or the probes.
+    /// Whether this is the vxlan device, or a device that the gateway or the probes use.
     pub fn is_own_device(&self, ifindex: u32) -> bool {
         let is_end = |gateway: Gateway| {
-            [gateway.near, gateway.far].contains(&ifindex) || gateway.dns == Some(ifindex)
+            [gateway.near, gateway.far].contains(&ifindex)
+                || [gateway.dns, gateway.bridge].contains(&Some(ifindex))
         };
         ifindex == self.tunnel
             || self.gateway.is_some_and(is_end)

@@ -10,8 +10,8 @@ pub use netlink_packet_route::link::{LinkFlags, State as OperationalState};
 use netlink_packet_route::{
     RouteNetlinkMessage,
     link::{
-        BridgeStpState, InfoBridge, InfoData, InfoKind, LinkAttribute, LinkHeader, LinkInfo,
-        LinkMessage, Stats64,
+        BridgeStpState, InfoBridge, InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoPortKind,
+        LinkAttribute, LinkHeader, LinkInfo, LinkMessage, Stats64,
     },
 };
 use overlay_model::MacAddress;
@@ -280,6 +280,26 @@ impl Socket {
     pub fn add_to_bridge(&mut self, ifindex: u32, bridge: &Link) -> Result<(), Error> {
         let message = request(ifindex, [LinkAttribute::Controller(bridge.ifindex)]);
         self.set_link(message, "add", &format!(" to bridge {}", bridge.name))
+    }
+
+    pub fn remove_from_bridge(&mut self, ifindex: u32) -> Result<(), Error> {
+        let message = request(ifindex, [LinkAttribute::Controller(0)]);
+        self.set_link(message, "remove", " from its bridge")
+    }
+
+    /// Lets a port of a bridge only get the frames for [its static addresses](Self::set_station), also those that it has sent itself.
+    pub fn quieten_port(&mut self, ifindex: u32) -> Result<(), Error> {
+        let data = InfoPortData::BridgePort(vec![
+            InfoBridgePort::Learning(false),
+            InfoBridgePort::UnicastFlood(false),
+            InfoBridgePort::MulticastFlood(false),
+            InfoBridgePort::BroadcastFlood(false),
+            InfoBridgePort::HairpinMode(true),
+        ]);
+        let kind = LinkInfo::PortKind(InfoPortKind::Bridge);
+        let info = LinkAttribute::LinkInfo(vec![kind, LinkInfo::PortData(data)]);
+        self.change(RouteNetlinkMessage::NewLink(request(ifindex, [info])), 0)
+            .map_err(|failure| failure.during("set up the bridge port", self.describe(ifindex)))
     }
 
     pub fn set_mac(&mut self, ifindex: u32, mac: MacAddress) -> Result<(), Error> {

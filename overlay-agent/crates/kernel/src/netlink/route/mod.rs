@@ -61,8 +61,10 @@ pub struct Route {
     pub is_gateway_on_link: bool,
     /// Source address for packets that are not bound to one.
     pub preferred_source: Option<IpAddr>,
-    /// Largest packet to the destination, bytes, if smaller than the interface's.
+    /// Largest packet to the destination, bytes, if it is not the interface's.
     pub mtu: Option<u32>,
+    /// Whether neither the interface nor an ICMP error may lower that.
+    pub is_mtu_locked: bool,
     /// Among routes to one destination the lowest metric wins; `None`: the kernel's default.
     pub metric: Option<u32>,
     /// The table; `None`: the main one.
@@ -111,6 +113,7 @@ impl Route {
             is_gateway_on_link: false,
             preferred_source: None,
             mtu: None,
+            is_mtu_locked: false,
             metric: None,
             table: None,
         }
@@ -153,7 +156,11 @@ impl Route {
         message
             .attributes
             .extend(source.map(RouteAttribute::PrefSource));
-        let metrics = self.mtu.map(|mtu| vec![RouteMetric::Mtu(mtu)]);
+        let lock = self
+            .is_mtu_locked
+            .then_some(RouteMetric::Lock(1 << RTAX_MTU));
+        let metrics =
+            (self.mtu).map(|mtu| lock.into_iter().chain([RouteMetric::Mtu(mtu)]).collect());
         message
             .attributes
             .extend(metrics.map(RouteAttribute::Metrics));

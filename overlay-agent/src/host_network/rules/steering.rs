@@ -1,0 +1,40 @@
+//! The text of the chains that share Docker's front address, that of its ingress sandbox. Pure.
+//!
+//! A label tells our connections from Docker's, and keeps each with its driver when a port changes sides. Only while the kernel
+//! routes a packet of ours does it have the agent's own front address, whose route leads to the gateway. All rules of others see Docker's.
+
+use std::net::IpAddr;
+
+use overlay_kernel::netlink::CONNTRACK_LABEL;
+
+use super::chains::{Chain, FIRST, LAST, hook};
+
+pub(super) fn is_ours() -> String {
+    format!("ct label {CONNTRACK_LABEL}")
+}
+
+pub(super) fn make_ours() -> String {
+    format!("ct label set {CONNTRACK_LABEL}")
+}
+
+pub(super) fn chains(dockers: IpAddr, own: IpAddr) -> [Chain; 5] {
+    let is_ours = is_ours();
+    let steering = vec![
+        // Docker has rules for the same ports, which come first.
+        "ct state new ct status dnat jump claimed".to_owned(),
+        format!("{is_ours} ip daddr set {own}"),
+    ];
+    let steer = || vec![format!("ip daddr {dockers} goto steering")];
+    let show = || vec![format!("ip daddr {own} {is_ours} ip daddr set {dockers}")];
+    [
+        ("steering", None, steering),
+        ("steer", Some(hook("filter", "prerouting", LAST)), steer()),
+        ("steer_own", Some(hook("route", "output", LAST)), steer()),
+        ("show", Some(hook("filter", "forward", FIRST - 1)), show()),
+        (
+            "show_own",
+            Some(hook("filter", "postrouting", FIRST - 1)),
+            show(),
+        ),
+    ]
+}
