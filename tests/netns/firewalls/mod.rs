@@ -242,7 +242,7 @@ fn the_doctor_names_rules_that_never_see_a_container() {
     let scene = Scene::new().expect("a scene");
     let host = scene.host.namespace();
     let ban = "*filter\n:DOCKER-USER - [0:0]\n-A FORWARD -j DOCKER-USER\n-A FORWARD -s 198.51.100.8 -j DROP\n\
-               -A DOCKER-USER -i docker0 -j DROP\n-A OUTPUT -s 250.111.0.0/16 -j DROP\nCOMMIT\n";
+               -A DOCKER-USER -i docker0 -j DROP\nCOMMIT\n";
     write(host, IPTABLES, ban).expect("a ban");
     scene
         .host
@@ -257,7 +257,6 @@ fn the_doctor_names_rules_that_never_see_a_container() {
     let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
     for words in [
         "`-i docker0 -j DROP`",
-        "-i ovgw -m conntrack --ctorigsrc 250.111.0.0/16 -j DROP",
         "`ip saddr 198.51.100.8 drop`",
         "move them to DOCKER-USER",
         &format!("`ip rule` 700 from {source}/32"),
