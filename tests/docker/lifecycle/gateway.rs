@@ -424,7 +424,7 @@ fn what_the_bridge_floods_is_no_flow_and_gets_no_reset(scene: &Scene) {
         scene.0.address(A)
     );
     scene.await_success(B, &connect);
-    let drops = "overlay stats | grep --word-regexp --extended-regexp 'forbidden|unsupported-protocol' || true";
+    let drops = "overlay stats | grep --word-regexp --extended-regexp 'forbidden|unsupported-protocol' | tr --squeeze-repeats ' '";
     let before = scene.sh(A, drops);
 
     scene.sh(
