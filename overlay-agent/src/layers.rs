@@ -53,7 +53,7 @@ const LAYERS: &[(&[&str], &[&[&str]])] = &[
             &["interfaces", "labels", "policies", "task_states"],
             &["detours"],
             &[
-                "images", "labelled", "moves", "networks", "signals", "traefik",
+                "images", "labelled", "moves", "networks", "routers", "signals", "traefik",
             ],
         ],
     ),

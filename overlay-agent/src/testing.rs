@@ -45,6 +45,7 @@ pub(crate) fn attachment(number: u8) -> Attachment {
         docker_ports: Vec::new(),
         bridge_port: None,
         is_unchecked: false,
+        is_presumed_router: false,
         policy: overlay_model::policy::EndpointPolicy::default(),
         groups: [].into(),
         transit: None,

@@ -15,7 +15,7 @@ use crate::switch::mac_number;
 /// Bits of a stamp: the last three bytes of an Ethernet address.
 const BITS: u32 = 24;
 
-/// The stamp of a virtual IP. No endpoint has it.
+/// The stamp of a virtual IP, and of a [borrowed](crate::marks::MARK_BORROWED) source. No endpoint has it.
 pub const NO_ENDPOINT: u32 = 0;
 
 /// The first three bytes of a stamped address, locally administered.

@@ -41,3 +41,6 @@ pub const INTERFACE_SHORTCUT: u16 = 8;
 
 /// [`Interface::flags`]: its container has Docker's gateway, so it must not get past the host's rules for that through ours.
 pub const INTERFACE_DOCKER_GATEWAY: u16 = 16;
+
+/// [`Interface::flags`]: nobody has asked for [`INTERFACE_UNCHECKED`], so no rule may trust the addresses that it borrows.
+pub const INTERFACE_PRESUMED_ROUTER: u16 = 32;

@@ -20,6 +20,9 @@ pub const MARK_NO_ROOM: u32 = 0x6f7c;
 /// The mark of a peer's packet whose sender is not the [holder](crate::holder) that this node knows for its IP source.
 pub const MARK_OTHER_HOLDER: u32 = 0x6f7d;
 
+/// The mark of a packet whose sender is a [presumed router](crate::interface::INTERFACE_PRESUMED_ROUTER), and has borrowed its IP source.
+pub const MARK_BORROWED: u32 = 0x6f7e;
+
 /// The priorities (`skb->priority`) of a client's packet that the host has translated to a transit address. Its mark is the task's key into `BACKEND`.
 pub mod forwarded {
     /// All have these bits.

@@ -191,6 +191,7 @@ fn attachment(
         bridge_port: None,
         transit: allocation.transit,
         is_unchecked: source_check == SourceCheck::Off,
+        is_presumed_router: false,
         groups: BTreeSet::new(),
         policy: EndpointPolicy {
             rules: request.options.rules.clone(),

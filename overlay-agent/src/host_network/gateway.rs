@@ -4,7 +4,7 @@
 
 use std::{
     collections::BTreeSet,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -70,6 +70,15 @@ pub(super) fn behind_gateway(pools: TransitPools, is_v4: bool) -> BTreeSet<IpNet
         .chain(alias);
     let singles = singles.filter(|it| !pool.contains(it)).map(IpNet::from);
     singles.chain([pool]).collect()
+}
+
+/// Where connection tracking sends the routing mesh's connections to `server`.
+pub(crate) fn at_front(pools: TransitPools, server: SocketAddr) -> Receiver {
+    let address = front(pools, server.is_ipv4());
+    Receiver {
+        address: (address, server.port()).into(),
+        is_labelled: address != own_front(pools, server.is_ipv4()),
+    }
 }
 
 /// The source of the host's packets to its containers, and the address that they reach at their gateway.
@@ -233,10 +242,8 @@ impl GatewayPair {
                           address,
                           is_labelled,
                       }| {
-            (address.ip() != front && (is_labelled || address.ip() == own)).then(|| Receiver {
-                address: (front, address.port()).into(),
-                is_labelled: front != own,
-            })
+            (address.ip() != front && (is_labelled || address.ip() == own))
+                .then(|| at_front(pools, address))
         };
         if let Err(error) = Conntrack::open().and_then(|mut it| it.move_receivers(choose)) {
             tracing::warn!(

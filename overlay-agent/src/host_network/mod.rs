@@ -53,7 +53,7 @@ use std::{collections::BTreeSet, net::IpAddr, path::Path, sync::Arc};
 pub(crate) use dns::create_namespace as create_dns_namespace;
 use gateway::GatewayPair;
 pub(crate) use gateway::{
-    DNS_ADDRESSES, DNS_PORT, DNS_V4, DNS_V6, GatewayError, NEAR as GATEWAY_NAME, front,
+    DNS_ADDRESSES, DNS_PORT, DNS_V4, DNS_V6, GatewayError, NEAR as GATEWAY_NAME, at_front, front,
     gateway_name, host_address, own_front,
 };
 pub(crate) use local_ports::local_ports;

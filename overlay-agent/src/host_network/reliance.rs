@@ -60,27 +60,18 @@ impl Lapsing {
 /// All such rules on this host that have no counterpart; `None` if nft fails. It lists the whole firewall.
 pub(crate) fn lapsing(pools: TransitPools) -> Option<Vec<Lapsing>> {
     let subnets = docker_gateway::subnets();
-    let mut chains = others::chains()?;
-    let routing = |interface| {
-        let found = Socket::open().and_then(|mut it| it.rules_for_input(interface));
-        let text = format!("ip rule add iif {interface} …");
-        found.is_ok_and(|it| !it.is_empty()).then(|| Rule {
-            expanded: text.clone(),
-            text,
-        })
-    };
-    chains.push(
-        [GATEWAY_NAME, docker_gateway::NAME]
-            .into_iter()
-            .filter_map(routing)
-            .collect(),
-    );
-    Some(
-        chains
-            .iter()
-            .flat_map(|it| lapsing_in(it, pools, &subnets))
-            .collect(),
-    )
+    let chains = others::chains()?;
+    let routing =
+        Socket::open().and_then(|mut it| it.rules_only_for(GATEWAY_NAME, docker_gateway::NAME));
+    let routing = routing.ok()?.into_iter().map(|priority| {
+        let rule = |interface| format!("ip rule add priority {priority} iif {interface} …");
+        Lapsing {
+            rule: rule(GATEWAY_NAME),
+            counterpart: Some(rule(docker_gateway::NAME)),
+        }
+    });
+    let filtering = chains.iter().flat_map(|it| lapsing_in(it, pools, &subnets));
+    Some(filtering.chain(routing).collect())
 }
 
 /// The rules that name our interface, or the routing mesh by the address that it has without the bridge.

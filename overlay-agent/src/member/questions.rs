@@ -3,15 +3,20 @@
 //! Questions and answers travel over the gossip, whose datagrams are small and may be lost. So an answer comes in parts,
 //! and the asking node repeats its question with the number of the first part that it lacks.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
+use futures_util::future::join_all;
 use overlay_api::{
     ApiError,
     types::{Check, Explain, Explanation},
 };
 use overlay_cluster::server::COMMANDS;
-use overlay_gossip::{GossipHandle, UserMessage};
-use overlay_model::{ClusterView, NodeId, OverlayAddress, Role};
+use overlay_gossip::{GossipHandle, NodeState, UserMessage};
+use overlay_model::{ClusterView, Member, NodeId, OverlayAddress, Role};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{
@@ -45,7 +50,7 @@ const KEPT_FOR_A_NODE: usize = 2 * NODES_AT_ONCE;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Question {
-    /// The generation of commands that the node knows. Only nodes with 0.7.0 ask that.
+    /// The generation of commands that the node knows.
     Generation,
     /// The policy of its endpoint with this address.
     Subject(OverlayAddress),
@@ -110,6 +115,8 @@ pub(crate) struct Questions {
     gossip: GossipHandle,
     open: Mutex<BTreeMap<(NodeId, u64), mpsc::Sender<Part>>>,
     turns: Semaphore,
+    /// The nodes that are known to run this release. None returns to an older one.
+    upgraded: Mutex<BTreeSet<NodeId>>,
     pub(crate) diagnoses: Arc<Deferred<(), Vec<Check>>>,
     pub(crate) explanations: Arc<Deferred<Explain, Result<Explanation, ApiError>>>,
     pub(super) probes: Probes,
@@ -122,6 +129,7 @@ impl Questions {
             probes,
             open: Mutex::default(),
             turns: Semaphore::new(NODES_AT_ONCE),
+            upgraded: Mutex::default(),
             diagnoses: Deferred::new(),
             explanations: Deferred::new(),
         }
@@ -182,6 +190,28 @@ impl Questions {
                 None => sleep(POLL_INTERVAL).await,
             }
         }
+    }
+
+    /// The name of a node that is up, and says that it runs an older release than `this` one.
+    pub(crate) async fn older_node(&self, this: NodeId, view: &ClusterView) -> Option<String> {
+        let states = self.gossip.states().borrow().clone();
+        let unknown = view.members.values().filter(|it| {
+            it.id != this
+                && !matches!(
+                    states.get(&it.id),
+                    Some(NodeState::Failed | NodeState::Left)
+                )
+                && !self.upgraded.lock().contains(&it.id)
+        });
+        let ask = async |node: &Member| {
+            if self.ask::<u32>(node.id, Question::Generation).await? < COMMANDS {
+                return Some(node.hostname.clone());
+            }
+            self.upgraded.lock().insert(node.id);
+            None
+        };
+        let asked: Vec<_> = unknown.map(ask).collect();
+        join_all(asked).await.into_iter().flatten().next()
     }
 
     /// Takes a message if it is a part of an answer, or passes it to [`answer`] if it is a question.

@@ -50,6 +50,8 @@ pub(crate) enum Amendment {
     /// Docker may have given its container an interface on `docker_gwbridge`, or removed one.
     BridgePort,
     SourceCheck(SourceCheck),
+    /// Turns its source check off, as far as that opens no policy.
+    PresumeRouter,
     Policy(Box<EndpointPolicy>),
     /// Sets the multicast groups that its interface has joined.
     Groups(BTreeSet<IpAddr>),
@@ -111,8 +113,10 @@ impl Owner {
                 self.follow_bridge_port(&present)?;
                 return Ok(self.shared.directory().get(id).cloned().unwrap_or(present));
             }
-            Amendment::SourceCheck(check) => {
-                amended.is_unchecked = check == SourceCheck::Off;
+            Amendment::SourceCheck(_) | Amendment::PresumeRouter => {
+                amended.is_unchecked =
+                    !matches!(amendment, Amendment::SourceCheck(SourceCheck::On));
+                amended.is_presumed_router = matches!(amendment, Amendment::PresumeRouter);
                 self.reconciler
                     .update(&amended)
                     .map_err(|it| refused(&it))?;

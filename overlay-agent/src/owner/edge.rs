@@ -3,15 +3,15 @@
 use std::{fs, time::Duration};
 
 use overlay_datapath::bpf::{Flows, HostConnection, Pins};
-use overlay_kernel::netlink::{Connection, Conntrack, Receiver};
+use overlay_kernel::netlink::{Connection, Conntrack};
 use overlay_model::{DirectPath, HostGateway, PortPath, Protocol, TransitPools, chain};
 use tracing::warn;
 
 use super::{DataPlaneError, Owner};
 use crate::{
     host_network::{
+        at_front,
         boot::{AWAITS_DOCKER, DOCKER_PROXY},
-        front,
     },
     problems::Kind,
 };
@@ -120,10 +120,7 @@ fn hand_over(pins: &Pins, pools: TransitPools, is_wanted: impl Fn(&HostConnectio
                 client,
                 server,
             } = connection;
-            let to_front = Receiver {
-                address: (front(pools, server.is_ipv4()), server.port()).into(),
-                is_labelled: server.is_ipv4() && pools.sandbox().is_some(),
-            };
+            let to_front = at_front(pools, server);
             if let Some((_, timeout)) = timeouts.iter().find(|(of, _)| *of == protocol) {
                 let connection = Connection {
                     protocol,

@@ -17,6 +17,8 @@ pub(super) struct Sender {
     /// from the same port that reaches the same task through a virtual IP.
     pub(super) needs_port_remap: bool,
     pub(super) has_policy: bool,
+    /// See [`MARK_BORROWED`](overlay_common::marks::MARK_BORROWED).
+    pub(super) is_borrowing: bool,
 }
 
 /// How a packet from outside of this node has arrived. All zeros: from a client, without a tunnel.

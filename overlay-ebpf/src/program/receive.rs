@@ -6,7 +6,7 @@ use overlay_common::{
     endpoint::{
         ENDPOINT_ENCRYPTED, ENDPOINT_PASSES_HOST_END, ENDPOINT_REVERSE_NAT, Endpoint, EndpointKey,
     },
-    marks::MARK_OTHER_HOLDER,
+    marks::{MARK_BORROWED, MARK_OTHER_HOLDER},
     reason::Reason,
     walk::Walk,
 };
@@ -149,7 +149,7 @@ fn check_holder(
     let may_have_policy = endpoint.flags & ENDPOINT_PASSES_HOST_END != 0;
     stamp::receive(frame, origin.vni, may_have_policy)?;
     barrier();
-    hints.is_uncacheable |= frame.0.mark() == MARK_OTHER_HOLDER;
+    hints.is_uncacheable |= matches!(frame.0.mark(), MARK_OTHER_HOLDER | MARK_BORROWED);
     Ok(())
 }
 

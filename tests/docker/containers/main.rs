@@ -52,6 +52,7 @@ const TESTS: &[Test] = tests![
     networks::a_worker_makes_its_network_again_with_other_settings,
     labels::a_label_publishes_ports_for_some_clients,
     labels::a_label_turns_the_source_check_off,
+    policies::a_vpn_gateway_needs_no_option_and_passes_no_policy,
     labels::a_container_whose_port_traefik_cannot_find_is_named,
     labels::labels_on_a_manager_define_a_service,
     labels::labels_mean_the_same_when_the_image_is_gone,

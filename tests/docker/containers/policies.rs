@@ -2,7 +2,7 @@
 
 use overlay_tests::setting::number;
 
-use crate::scene::{A, B, Scene};
+use crate::scene::{A, B, Container, Scene};
 
 const CURL: &str = "curl --silent --max-time 5";
 
@@ -57,6 +57,67 @@ pub(crate) fn labels_say_who_may_talk_to_whom(scene: &Scene) {
     other.sh(&format!("{CURL} http://{address} && exit 1 {IS_REFUSED}"));
     api.sh(&format!("{CURL} http://{address}"));
     scene.sh(B, "systemctl start overlay-agent");
+}
+
+pub(crate) fn a_vpn_gateway_needs_no_option_and_passes_no_policy(scene: &Scene) {
+    scene.network("blue", "");
+    scene.network("strict", "--opt source-check=on");
+    let admin = "--network blue --cap-add NET_ADMIN";
+    let gateway = |name, options: &str, client| {
+        let gateway = scene.run(A, name, options);
+        gateway.sh(&format!("ip address add {client} dev lo"));
+        (gateway, client)
+    };
+    let presumed = gateway("presumed", admin, "10.8.0.2");
+    let named = gateway(
+        "named",
+        &format!("{admin} --label overlay.source-check=off"),
+        "10.8.0.3",
+    );
+    let checked = gateway(
+        "checked",
+        &format!("{admin} --label overlay.source-check=on"),
+        "10.8.0.4",
+    );
+    scene.run(A, "on-strict", "--network strict --cap-add NET_ADMIN");
+    let guarded = format!("{admin} --label overlay.allow-from=10.8.0.0/24,presumed");
+
+    for place in [A, B] {
+        let open = scene.run(place, &format!("open-{place}"), admin);
+        let closed = scene.run(place, &format!("closed-{place}"), &guarded);
+        let request = |client, server: &Container<'_>| {
+            format!(
+                "{CURL} --interface {client} http://{}",
+                server.address("blue")
+            )
+        };
+        for server in [&open, &closed] {
+            for (gateway, client) in [&presumed, &named, &checked] {
+                server.sh(&format!(
+                    "ip route add {client} via {}",
+                    gateway.address("blue")
+                ));
+            }
+            named.0.await_success(&request(named.1, server));
+            presumed
+                .0
+                .await_success(&format!("{CURL} http://{}", server.address("blue")));
+        }
+
+        presumed.0.await_success(&request(presumed.1, &open));
+        // Later attempts would meet an entry of the flow cache.
+        let is_dropped = "--max-time 0.3 && exit 1 || test $? = 28";
+        presumed.0.sh(&format!(
+            "for i in 1 2 3 4; do {} {is_dropped}; done",
+            request(presumed.1, &closed)
+        ));
+        checked
+            .0
+            .sh(&format!("{} {is_dropped}", request(checked.1, &open)));
+    }
+    scene.refusal(A, "overlay endpoint inspect on-strict | grep source_check");
+    // Its warning about the dropped packets would outlast the test.
+    scene.sh(A, "systemctl restart overlay-agent");
 }
 
 /// `OVERLAY_STARTS` sets the number of starts.

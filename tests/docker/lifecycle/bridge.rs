@@ -171,4 +171,18 @@ fn an_upgrade_stops_where_a_rule_would_lapse(scene: &Scene) {
     let counterpart = r#"add `ip saddr 203.0.113.9 oifname "docker_gwbridge" drop`"#;
     assert!(printed.contains(counterpart), "{printed}");
     scene.sh(A, "iptables -I DOCKER-USER -o docker_gwbridge -s 203.0.113.9 -j DROP; overlay-agent check-upgrade");
+
+    let printed = scene.sh(
+        A,
+        "ip rule add priority 100 iif ovgw table 7; ip rule add priority 101 iif docker_gwbridge table 8
+        if overlay-agent check-upgrade 2>&1; then exit 1; fi",
+    );
+    assert!(
+        printed.contains("priority 100 iif docker_gwbridge"),
+        "{printed}"
+    );
+    scene.sh(
+        A,
+        "ip rule add iif docker_gwbridge table 7; overlay-agent check-upgrade",
+    );
 }

@@ -89,6 +89,7 @@ pub(super) const FEATURES: &[&str] = &[
     "published_ports_answer_other_hosts",
     "labels_on_a_manager_define_a_service",
     "labels_say_who_may_talk_to_whom",
+    "a_vpn_gateway_needs_no_option",
     "a_container_is_found_again_after_each_restart",
     "the_compose_file_connects_two_hosts",
     "can_do_it_all",

@@ -89,6 +89,9 @@ pub struct Attachment {
     /// Whether its source check is off.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unchecked: bool,
+    /// Whether it is only off because the container has `CAP_NET_ADMIN`. Policies then refuse the container's further addresses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_presumed_router: bool,
     /// The multicast groups that its interface has joined. Saved, so that a restarted agent never withdraws one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub groups: BTreeSet<IpAddr>,

@@ -120,6 +120,8 @@ pub struct InterfaceEntry {
     pub gateway: Option<Ipv4Addr>,
     /// Whether it may also use addresses that belong to nobody else.
     pub is_unchecked: bool,
+    /// See [`Attachment::is_presumed_router`](crate::Attachment::is_presumed_router).
+    pub is_presumed_router: bool,
     /// Whether its network is encrypted between nodes.
     pub is_encrypted: bool,
     pub has_policy: bool,

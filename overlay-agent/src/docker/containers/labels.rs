@@ -15,7 +15,7 @@ use overlay_model::{
     Attachment, ClusterView, EndpointMode, PortRequest, PortSpec, PublishMode, ServiceId,
 };
 
-use super::images;
+use super::{images, routers};
 use crate::{
     agent::Agent,
     docker::{
@@ -42,17 +42,18 @@ pub(super) async fn apply(
         label == SOURCE_CHECK_LABEL || has_options && option_of(label).is_some()
     });
     if labels.is_empty() {
-        return Vec::new();
+        return Vec::from_iter(routers::presume(agent, container, endpoints).await);
     }
     let mut problems = match images::labels(&agent.docker.records, engine, &container.image).await {
         Ok(inherited) => remove_inherited(&mut labels, &inherited),
         Err(error) => return vec![images::problem("its labels are ignored", &error)],
     };
-    if let Some(value) = labels.remove(SOURCE_CHECK_LABEL)
-        && let Err(error) = set_source_check(agent, &value, endpoints).await
-    {
+    if let Some(value) = labels.remove(SOURCE_CHECK_LABEL) {
         let failed = format!("could not apply the label {SOURCE_CHECK_LABEL}");
-        problems.push(Problem::failed(&failed, error).outage());
+        let error = set_source_check(agent, &value, endpoints).await.err();
+        problems.extend(error.map(|error| Problem::failed(&failed, error).outage()));
+    } else {
+        problems.extend(routers::presume(agent, container, endpoints).await);
     }
     if let Some(service) = container.labels.get(SERVICE) {
         let asked = Labels::read(&labels, PublishMode::Ingress);

@@ -10,6 +10,7 @@ mod labels;
 pub(super) mod moves;
 mod networks;
 pub(super) mod policies;
+mod routers;
 mod signals;
 pub(super) mod starting;
 mod task_states;

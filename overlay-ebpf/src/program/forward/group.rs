@@ -3,6 +3,7 @@
 
 use overlay_common::{
     address::Address,
+    marks::MARK_BORROWED,
     reason::Reason,
     switch::{
         GROUP_ANNOUNCEMENT, GROUP_BROADCAST, GROUP_UNCHECKED, LIST_ENDPOINTS, LIST_NODES,
@@ -82,6 +83,9 @@ pub(in crate::program) fn from_container(
     if !is_within_rate(frame, fanout) {
         return Err(Reason::BroadcastRate);
     }
+    if sender.is_borrowing {
+        frame.0.set_mark(MARK_BORROWED);
+    }
     let group = fanout.listener.group;
     to_endpoints(frame, fanout);
     fanout.listener.group = group;
@@ -155,13 +159,17 @@ fn to_nodes(frame: &mut TcFrame, fanout: &mut Fanout, sender: &Sender) {
 fn end_endpoints(frame: &mut TcFrame, fanout: &mut Fanout, sender: &Sender) -> Result<(), Reason> {
     copy_to(frame, fanout, fanout.device);
     fanout.device = 0;
+    // Peers read the stamp instead, and the host's rules must not see the mark.
+    if sender.is_borrowing {
+        frame.0.set_mark(0);
+    }
     encapsulate::mark(frame, sender.protection);
     // No rule applies to neighbour discovery, and peers learn its Ethernet source.
     let group = &fanout.listener.group;
     if is_same(group, &GROUP_ANNOUNCEMENT) || is_same(group, &GROUP_UNCHECKED) {
         return Ok(());
     }
-    stamp::switched(frame, sender.vni)
+    stamp::switched(frame, sender)
 }
 
 /// Calls `serve` for each listener from `fanout.listener` on. The verifier checks the loop's body `MAX` times, and each

@@ -158,7 +158,7 @@ pub(in crate::program) fn packet_to_node(
     if encapsulate::refuse_oversize(frame, &parse::ip(frame)?, peer, sender.protection)? {
         return Ok(respond::back(frame, Walk::MtuReported));
     }
-    stamp::switched(frame, sender.vni)?;
+    stamp::switched(frame, sender)?;
     encapsulate::prepare_device(frame, Tunnel::of(sender), peer, Walk::Device)
 }
 

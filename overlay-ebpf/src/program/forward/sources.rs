@@ -3,7 +3,8 @@
 use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
-    interface::Interface,
+    interface::{INTERFACE_PRESUMED_ROUTER, Interface},
+    marks::MARK_BORROWED,
     reason::Reason,
     route::NOBODY,
     switch::{GROUP_UNCHECKED, LIST_NODES_BY_NUMBER, Learned, ListenerKey, StationKey, mac_number},
@@ -14,6 +15,7 @@ use overlay_ebpf::{
         switch::{GATEWAY, Sources},
     },
     decision::{outbound, socket::is_same},
+    packet::header::{ETHERTYPE_ARP, ETHERTYPE_IPV6, Ethernet},
 };
 use zerocopy::FromZeros as _;
 
@@ -22,7 +24,10 @@ use super::{
     next_hop::{self, Holder, Station},
 };
 use crate::{
-    map::{self, state::Slot},
+    map::{
+        self,
+        state::{Slot, barrier},
+    },
     program::{TcFrame, origin::Origin},
 };
 
@@ -59,6 +64,24 @@ pub(in crate::program) fn check_endpoint(
     Ok(())
 }
 
+/// Whether a presumed router sends an IP packet from an address that the source check would refuse.
+#[inline(never)]
+pub(in crate::program) fn is_borrowed(
+    Sources { source, .. }: &Sources,
+    frame: &TcFrame,
+    interface: &Interface,
+) -> bool {
+    barrier();
+    let ethertype = frame.header::<Ethernet>(0).map(|it| it.ethertype);
+    let is_allowed = is_same(source, &interface.ipv4)
+        || is_same(source, &interface.ipv6)
+        || ethertype == Ok(ETHERTYPE_IPV6)
+            && (source.is_unspecified() || !source.is_v4() && outbound::is_link_local(source));
+    interface.flags & INTERFACE_PRESUMED_ROUTER != 0
+        && ethertype != Ok(ETHERTYPE_ARP)
+        && !is_allowed
+}
+
 /// Checks the address that a peer's frame announces, and learns the frame's Ethernet source.
 #[inline(always)]
 pub(in crate::program) fn check_peer(
@@ -68,6 +91,10 @@ pub(in crate::program) fn check_peer(
 ) -> Result<(), Reason> {
     if is_taken(origin.vni, &sources.announced, origin.peer) {
         return Err(Reason::AddressTaken);
+    }
+    // The stamp has replaced its real Ethernet source.
+    if frame.0.mark() == MARK_BORROWED {
+        return Ok(());
     }
     learn(origin.vni, switch::sender(frame)?, 0, origin.peer)
 }

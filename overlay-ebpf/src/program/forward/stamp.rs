@@ -4,8 +4,8 @@ use core::mem::offset_of;
 
 use overlay_common::{
     endpoint::EndpointKey,
-    holder::{is_stamped, replaces_derived, stamp_in, stamped},
-    marks::MARK_OTHER_HOLDER,
+    holder::{NO_ENDPOINT, is_stamped, replaces_derived, stamp_in, stamped},
+    marks::{MARK_BORROWED, MARK_OTHER_HOLDER},
     policy::POLICY_AUDIT,
     reason::Reason,
     switch::mac_bytes,
@@ -34,7 +34,7 @@ pub(in crate::program) fn outgoing(
     if !has_stamps(sender.vni) {
         return;
     }
-    outgoing.sender = of_sender(frame, sender.vni);
+    outgoing.sender = of_sender(frame, sender);
     // Packets of balanced sockets look like any others.
     let may_be_balanced = config::container_sockets() != 0;
     if backend != 0 {
@@ -75,19 +75,22 @@ pub(in crate::program) fn is_enforced(frame: &TcFrame) -> bool {
 
 /// Gives its sender's stamp to a container's frame for a next hop or a group on other nodes.
 #[inline(never)]
-pub(in crate::program) fn switched(frame: &mut TcFrame, vni: u32) -> Result<(), Reason> {
-    if !has_stamps(vni) {
+pub(in crate::program) fn switched(frame: &mut TcFrame, sender: &Sender) -> Result<(), Reason> {
+    if !has_stamps(sender.vni) {
         return Ok(());
     }
-    let mac = of_sender(frame, vni);
+    let mac = of_sender(frame, sender);
     set_sender(frame, mac)
 }
 
 /// The stamped Ethernet source for a container's frame, or 0 if it keeps its own.
 #[inline(never)]
-fn of_sender(frame: &TcFrame, vni: u32) -> u64 {
+fn of_sender(frame: &TcFrame, sender: &Sender) -> u64 {
     barrier();
-    let (Some(key), Ok(own)) = (source(frame, vni), switch::sender(frame)) else {
+    if sender.is_borrowing {
+        return stamped(NO_ENDPOINT, true);
+    }
+    let (Some(key), Ok(own)) = (source(frame, sender.vni), switch::sender(frame)) else {
         return 0;
     };
     let is_derived = own == switch::derived(&key.address);
@@ -120,8 +123,8 @@ pub(in crate::program) fn names_other_holder(key: &EndpointKey, mac: u64) -> boo
     map::holder::stamp(key).is_some_and(|stamp| *stamp != stamp_in(mac))
 }
 
-/// Restores the Ethernet source of a peer's frame. If the frame `may_meet_policy` and this node knows another holder of its IP
-/// source, marks it for `to_container`.
+/// Restores the Ethernet source of a peer's frame. If the frame `may_meet_policy`, and its IP source is borrowed or has another
+/// holder here, marks it for `to_container`.
 #[inline(never)]
 pub(in crate::program) fn receive(
     frame: &mut TcFrame,
@@ -136,7 +139,9 @@ pub(in crate::program) fn receive(
     let Some(key) = source(frame, vni) else {
         return Ok(());
     };
-    if may_meet_policy && names_other_holder(&key, mac) {
+    if may_meet_policy && stamp_in(mac) == NO_ENDPOINT {
+        frame.0.set_mark(MARK_BORROWED);
+    } else if may_meet_policy && names_other_holder(&key, mac) {
         frame.0.set_mark(MARK_OTHER_HOLDER);
     }
     set_sender(frame, real_sender(&key, mac))

@@ -4,7 +4,7 @@ use overlay_common::{
     address::Address,
     endpoint::{ENDPOINT_REVERSE_NAT, EndpointKey},
     interface::{INTERFACE_ENCRYPTED, INTERFACE_POLICY, Interface},
-    marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL},
+    marks::{MARK_BORROWED, MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL},
     reason::Reason,
     route::NOBODY,
     switch::{GROUP_ANNOUNCEMENT, GROUP_UNCHECKED, mac_bytes, mac_number},
@@ -18,7 +18,7 @@ use overlay_ebpf::{
     decision::{
         cache::{BALANCED_SENDER, Hints, SENDER_RULES, Scope},
         protection::Protection,
-        verdict::Verdict,
+        verdict::{Delivery, Verdict},
     },
     packet::{
         copy::copy,
@@ -63,12 +63,12 @@ const HEADERS_V6: u32 = 78;
 #[derive(Default)]
 pub(crate) struct Slots {
     cache: cache::Slots,
+    sender: Slot<Sender>,
     full_path: FullPath,
 }
 
 #[derive(Default)]
 struct FullPath {
-    sender: Slot<Sender>,
     step: Slot<Step>,
     parsed: Slot<Parsed>,
     nat: nat::Slots,
@@ -108,14 +108,30 @@ pub(crate) fn decide(
     index: &mut map::cache::Index,
 ) -> Result<Verdict, Reason> {
     segment::clamp(frame)?;
-    let (class, full) = (cache::classify_at_container(frame), &mut slots.full_path);
+    let class = cache::classify_at_container(frame);
+    let (sender, full) = (&mut slots.sender, &mut slots.full_path);
     cache::lookup_or_decide(
         frame,
         class,
         &mut slots.cache,
         index,
-        |frame, miss, hints, verdict| full_path(frame, miss, full, hints, verdict),
+        |frame, miss, hints, verdict| {
+            let sender = sender.zeroed();
+            full_path(frame, miss, (sender, full), hints, verdict)?;
+            mark_borrowed(frame, sender, hints, verdict);
+            Ok(())
+        },
     )
+}
+
+/// Tells the rules of a receiver on this node. The flow cache would lose the mark.
+#[inline(never)]
+fn mark_borrowed(frame: &mut TcFrame, sender: &Sender, hints: &mut Hints, verdict: &Verdict) {
+    barrier();
+    if sender.is_borrowing && verdict.delivery == Delivery::ThroughHostEnd {
+        frame.0.set_mark(MARK_BORROWED);
+        hints.is_uncacheable = true;
+    }
 }
 
 /// Decides about a packet that the flow cache has no entry for.
@@ -123,7 +139,7 @@ pub(crate) fn decide(
 fn full_path(
     frame: &mut TcFrame,
     miss: Option<&Miss>,
-    slots: &mut FullPath,
+    (sender, slots): (&mut Sender, &mut FullPath),
     hints: &mut Hints,
     verdict: &mut Verdict,
 ) -> Result<(), Reason> {
@@ -138,7 +154,6 @@ fn full_path(
     }
     // Read before the packet is admitted: if the kernel gives the entry to another endpoint meanwhile, that endpoint's
     // addresses do not admit the packet.
-    let sender = slots.sender.zeroed();
     sender.vni = interface.vni;
     sender.protection = Protection::from_flag(interface.flags & INTERFACE_ENCRYPTED != 0);
     barrier();
@@ -150,7 +165,7 @@ fn full_path(
         return Ok(());
     }
     if !admission::is_checked(interface) {
-        check_other_sources(frame, interface, &mut slots.sources)?;
+        check_other_sources(frame, interface, sender, &mut slots.sources)?;
     }
     let step = slots.step.set(Step::Outside);
     classify(frame, interface, sender, step)?;
@@ -249,10 +264,13 @@ fn is_balanced(interface: &Interface) -> bool {
 fn check_other_sources(
     frame: &mut TcFrame,
     interface: &Interface,
+    sender: &mut Sender,
     slot: &mut Slot<Sources>,
 ) -> Result<(), Reason> {
     pull_headers(frame)?;
-    sources::check_endpoint(frame, sources::read(frame, slot)?, interface)
+    let found = sources::read(frame, slot)?;
+    sender.is_borrowing = sources::is_borrowed(found, frame, interface);
+    sources::check_endpoint(frame, found, interface)
 }
 
 #[inline(always)]

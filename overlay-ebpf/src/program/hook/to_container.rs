@@ -6,7 +6,10 @@ use core::mem::offset_of;
 use overlay_common::{
     event::Hook,
     interface::{INTERFACE_POLICY, INTERFACE_SHORTCUT},
-    marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_OTHER_HOLDER, MARK_REFUSAL, tc_index::TRIAL},
+    marks::{
+        MARK_BORROWED, MARK_FORBIDDEN, MARK_NO_ROOM, MARK_OTHER_HOLDER, MARK_REFUSAL,
+        tc_index::TRIAL,
+    },
     network::GATEWAY_MAC,
     reason::Reason,
     switch::mac_number,
@@ -86,6 +89,7 @@ pub(crate) fn decide(frame: &mut TcFrame, slots: &mut Slots) -> Outcome {
         MARK_NO_ROOM => Ok(PolicyVerdict::TableFull),
         MARK_REFUSAL => Ok(PolicyVerdict::Pass),
         MARK_OTHER_HOLDER if stamp::is_enforced(frame) => Ok(PolicyVerdict::Pending),
+        MARK_BORROWED if stamp::is_enforced(frame) => Ok(PolicyVerdict::Drop),
         _ => apply_policy(frame, &mut slots.policy),
     };
     let reason = match verdict {

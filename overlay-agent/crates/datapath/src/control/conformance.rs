@@ -76,6 +76,7 @@ pub(super) fn rows() -> Vec<Row> {
         transit_ipv6: None,
         is_encrypted: last == 5,
         is_unchecked: last != 5,
+        is_presumed_router: last == 6,
         has_policy: last == 5,
         has_shortcut: last == 5,
         has_docker_gateway: last != 5,

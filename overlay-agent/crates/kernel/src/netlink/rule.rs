@@ -1,6 +1,7 @@
 //! Policy routing: rules that select a routing table.
 
 use std::{
+    mem,
     net::{IpAddr, Ipv4Addr},
     ops::RangeInclusive,
 };
@@ -10,7 +11,7 @@ use netlink_packet_core::Parseable as _;
 use netlink_packet_route::{
     AddressFamily, IpProtocol, RouteNetlinkMessage,
     route::RouteHeader,
-    rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange},
+    rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage, RulePortRange},
 };
 
 use super::{
@@ -44,21 +45,29 @@ impl Socket {
         .map_err(|failure| failure.during("list", "routing rules"))
     }
 
-    /// The priorities of the rules for packets that arrive at an interface, in both families.
-    pub fn rules_for_input(&mut self, interface: &str) -> Result<Vec<u32>, Error> {
+    /// The priorities of the rules for packets that arrive at `interface`, unless an otherwise equal rule names `other`.
+    pub fn rules_only_for(&mut self, interface: &str, other: &str) -> Result<Vec<u32>, Error> {
         let all = RouteNetlinkMessage::GetRule(RuleMessage::default());
-        self.dump(&all, |payload| {
-            let (mut priority, mut is_named) = (0, false);
-            for attribute in RuleMessage::parse(payload)?.attributes {
+        let rules = self.dump(&all, |payload| {
+            let (mut rule, mut priority, mut input) = (RuleMessage::parse(payload)?, 0, None);
+            for attribute in mem::take(&mut rule.attributes) {
                 if let RuleAttribute::Priority(number) = attribute {
                     priority = number;
                 } else if let RuleAttribute::Iifname(name) = attribute {
-                    is_named = name == interface;
+                    input = Some(name);
+                } else if !matches!(attribute, RuleAttribute::Protocol(_)) {
+                    rule.attributes.push(attribute);
                 }
             }
-            Ok(is_named.then_some(priority))
-        })
-        .map_err(|failure| failure.during("list", "routing rules"))
+            rule.header.flags.remove(RuleFlags::IifDetached);
+            Ok(input.map(|input| (input, priority, rule)))
+        });
+        let rules = rules.map_err(|failure| failure.during("list", "routing rules"))?;
+        let is_repeated = |rule: &RuleMessage| rules.iter().any(|it| it.0 == other && it.2 == *rule);
+        let single = rules
+            .iter()
+            .filter(|it| it.0 == interface && !is_repeated(&it.2));
+        Ok(single.map(|it| it.1).collect())
     }
 
     /// Adds a rule: packets from `source` to `destination` look up their route in `table` first.

@@ -1,8 +1,8 @@
 //! `INTERFACE`: the source addresses that each container of this node may use.
 
 use overlay_common::interface::{
-    INTERFACE_DOCKER_GATEWAY, INTERFACE_ENCRYPTED, INTERFACE_POLICY, INTERFACE_SHORTCUT,
-    INTERFACE_UNCHECKED, Interface,
+    INTERFACE_DOCKER_GATEWAY, INTERFACE_ENCRYPTED, INTERFACE_POLICY, INTERFACE_PRESUMED_ROUTER,
+    INTERFACE_SHORTCUT, INTERFACE_UNCHECKED, Interface,
 };
 use overlay_model::{InterfaceEntry, MacAddress};
 
@@ -21,6 +21,7 @@ impl Codec for InterfaceEntry {
             mac: self.mac.0,
             flags: flag(self.is_encrypted, INTERFACE_ENCRYPTED)
                 | flag(self.is_unchecked, INTERFACE_UNCHECKED)
+                | flag(self.is_presumed_router, INTERFACE_PRESUMED_ROUTER)
                 | flag(self.has_policy, INTERFACE_POLICY)
                 | flag(self.has_shortcut, INTERFACE_SHORTCUT)
                 | flag(self.has_docker_gateway, INTERFACE_DOCKER_GATEWAY),
@@ -39,6 +40,7 @@ impl Codec for InterfaceEntry {
             gateway: (value.gateway_ipv4 != [0; 4]).then(|| value.gateway_ipv4.into()),
             is_encrypted: value.flags & INTERFACE_ENCRYPTED != 0,
             is_unchecked: value.flags & INTERFACE_UNCHECKED != 0,
+            is_presumed_router: value.flags & INTERFACE_PRESUMED_ROUTER != 0,
             has_policy: value.flags & INTERFACE_POLICY != 0,
             has_shortcut: value.flags & INTERFACE_SHORTCUT != 0,
             has_docker_gateway: value.flags & INTERFACE_DOCKER_GATEWAY != 0,

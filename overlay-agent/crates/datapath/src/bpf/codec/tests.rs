@@ -109,7 +109,7 @@ proptest! {
         transit_ipv4 in prop::option::of(address()),
         transit_ipv6 in prop::option::of(address()),
         is_encrypted: bool,
-        is_unchecked: bool,
+        (is_unchecked, is_presumed_router) in any::<(bool, bool)>(),
         has_policy: bool,
         (has_shortcut, has_docker_gateway) in any::<(bool, bool)>(),
     ) {
@@ -123,6 +123,7 @@ proptest! {
             transit_ipv6,
             is_encrypted,
             is_unchecked,
+            is_presumed_router,
             has_policy,
             has_shortcut,
             has_docker_gateway,

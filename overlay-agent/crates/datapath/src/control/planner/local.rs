@@ -29,6 +29,7 @@ pub fn interface_row(attachment: &Attachment, pools: TransitPools) -> Row {
         transit_ipv4: ipv4.and_then(transit),
         transit_ipv6: ipv6.and_then(transit),
         is_unchecked: attachment.is_unchecked,
+        is_presumed_router: attachment.is_presumed_router,
         is_encrypted: attachment.encrypted,
         gateway: None,
         has_policy: false,

@@ -58,6 +58,7 @@ impl ProbeEndpoint {
             has_policy: false,
             has_shortcut: false,
             has_docker_gateway: false,
+            is_presumed_router: false,
         };
         let endpoint = EndpointEntry {
             ifindex: self.ifindex,

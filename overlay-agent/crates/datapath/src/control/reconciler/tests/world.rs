@@ -194,6 +194,7 @@ pub(super) fn attachment(number: u32) -> Attachment {
         docker_ports: Vec::new(),
         bridge_port: None,
         is_unchecked: false,
+        is_presumed_router: false,
         policy: overlay_model::policy::EndpointPolicy::default(),
         groups: [].into(),
         transit: Some(number + 1),
