@@ -1,6 +1,7 @@
 #!/bin/bash
 # Runs iperf3 from this manager of Docker Swarm to another node: on the hosts' network, on Docker's driver, and on
-# this one without and with direct routing, in turns. The other node must accept 5201/tcp and 5201/udp.
+# this one with default settings and with lanes on every NIC (direct-routing), in turns.
+# The other node must accept 5201/tcp and 5201/udp.
 # IPERF3_IMAGE names another image with iperf3.
 set -euo pipefail
 export LC_ALL=C
@@ -67,8 +68,17 @@ server_busy() {
     docker service logs --raw --tail "$rounds" "${stack}_$1-server"
 }
 
-paths() {
-    overlay status --all | grep -E "^PEER +NETWORK|^[^ ]+ +${stack}_direct "
+# Prints the bytes that this host has sent in lanes, and those that it has sent to other nodes in all.
+sent() {
+    overlay stats --format json | tr -d ' \n' | tr '{' '\n' | awk -F '[":,}]+' '
+        $2 == "walk" && $3 ~ /^(direct-sent|encapsulated|device)$/ { all += $7; if ($3 == "direct-sent") lanes = $7 }
+        END { printf "%.0f %.0f\n", lanes, all }'
+}
+
+# Prints the share of a stream on network $1 that takes a lane, percent.
+share() {
+    { sent; measure "$1" --time "$seconds" >/dev/null; sent; } |
+        awk 'NR == 1 { lanes = $1; all = $2 } END { printf "%.0f", 100 * ($1 - lanes) / ($2 - all + 1) }'
 }
 
 row() {
@@ -87,11 +97,6 @@ for network in "${networks[@]}"; do
         fi
         sleep 2
     done
-done
-# Direct routing begins when a probe has returned. Behind a router, none does.
-deadline=$((SECONDS + 10))
-until paths | grep -qE "^[^ ]+ +${stack}_direct +[^ ]+ +direct " || ((SECONDS > deadline)); do
-    sleep 1
 done
 
 ratios=$(row ratio 'ebpf / docker' 'ebpf / host' 'docker / host' 'direct / docker')
@@ -128,8 +133,8 @@ for case in 'one TCP stream:' 'writes of 1 MiB:--length 1M' '8 TCP streams:--len
     [[ $name != '8 TCP streams' ]] || is_full=$(awk "BEGIN { print (${gbits[3]} > 0.9 * ${gbits[1]} && ${gbits[2]} > 0.9 * ${gbits[1]}) }")
 done
 printf '%s\n\n' "$ratios" "$medians" "$costs"
-echo "docker is Docker's driver, ebpf this one, and direct this one with the option direct-routing, which took this path:"
-paths || echo "unknown; run \`overlay doctor\`"
+echo "docker is Docker's driver, ebpf this one, and direct this one with the option direct-routing."
+echo "ebpf sent $(share ebpf) % of its TCP in lanes, and direct $(share direct) %; \`overlay status\` shows what keeps it from them."
 echo "Ratios compare the received rates round by round: median (least-greatest)."
 echo "CPU is all processor time of both hosts, also for their other work."
 if ((is_full)); then

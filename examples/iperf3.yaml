@@ -1,5 +1,5 @@
 # Four iperf3 servers on one node and four idle clients on another: on the hosts' network, on Docker's driver, and
-# on this one without and with direct routing. iperf3.sh deploys it.
+# on this one without and with the option direct-routing. iperf3.sh deploys it.
 x-client: &client
   image: ${IPERF3_IMAGE:-networkstatic/iperf3}
   entrypoint: [sleep, infinity]

@@ -209,17 +209,19 @@ pub mod map {
     pub const FLOW_LOG: &str = "FLOW_LOG";
     /// Index 0 → `u32` per CPU: 1 if a policy or the host's firewall has let the copy of the present packet pass.
     pub const TRIAL: &str = "TRIAL";
-    /// Prefix of `BlockKey` → `Subnet`: the subnets with direct routing.
-    pub const DIRECT_SUBNET: &str = "DIRECT_SUBNET";
-    /// `PathKey` → `Path`: how their packets reach each peer. The pin keeps its released name.
-    pub const DIRECT_ROUTE: &str = "DIRECT_PATH";
-    /// Ring buffer of `Stall`: their connections that get no answer.
-    pub const DIRECT_STALL: &str = "DIRECT_STALL";
+    /// Index → `Lane`.
+    pub const LANE: &str = "LANE";
+    /// Hash of a peer and of ports or a sequence number → `u32` index into `LANE`.
+    pub const LANE_INDEX: &str = "LANE_INDEX";
+    /// `u32` peer id → `History`.
+    pub const LANE_PEER: &str = "LANE_PEER";
+    /// Hash of two ports → `Watch`.
+    pub const LANE_WATCH: &str = "LANE_WATCH";
     /// `Deadline` → `u64` nanoseconds of `CLOCK_MONOTONIC`.
     pub const DEADLINE: &str = "DEADLINE";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 62] = [
+    pub const ALL: [&str; 63] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -274,14 +276,15 @@ pub mod map {
         FLOW_LOG,
         TRIAL,
         BRIDGE_PORT,
-        DIRECT_SUBNET,
-        DIRECT_ROUTE,
         REPLY_PATH,
-        DIRECT_STALL,
         HOLDER,
         DEADLINE,
         LOCAL_TASK,
         BACKEND_STAMP,
+        LANE,
+        LANE_INDEX,
+        LANE_PEER,
+        LANE_WATCH,
     ];
 }
 

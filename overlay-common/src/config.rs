@@ -4,7 +4,7 @@ use crate::{address::Address, shared::shared};
 
 shared! {
     /// The read-only global of the programs, frozen at load so that the verifier removes disabled code.
-    pub struct Config [80] {
+    pub struct Config [88] {
         /// This node's IPv4 data-path address (mapped), or `::`.
         pub local_ipv4: Address,
         /// This node's IPv6 data-path address, or `::`.
@@ -42,5 +42,8 @@ shared! {
         pub shard_length: u32,
         /// See [`crate::flow::quota::batch`].
         pub flow_batch: u32,
+        /// The TCP port of [lanes](crate::lane), host byte order.
+        pub lane_port: u16,
+        pub _reserved: [u16; 3],
     }
 }

@@ -6,9 +6,7 @@
 pub enum Deadline {
     /// Connections to the addresses of ended tasks are refused. Later, a new task may have the address.
     Refusals = 0,
-    /// The peers' probes for direct routing are returned. Directly routed packets have no [stamps](crate::holder).
-    DirectRouting = 1,
 }
 
 /// Entries of `DEADLINE`.
-pub const DEADLINES: u32 = 2;
+pub const DEADLINES: u32 = 1;

@@ -23,6 +23,9 @@ pub const MARK_OTHER_HOLDER: u32 = 0x6f7d;
 /// The mark of a packet whose sender is a [presumed router](crate::interface::INTERFACE_PRESUMED_ROUTER), and has borrowed its IP source.
 pub const MARK_BORROWED: u32 = 0x6f7e;
 
+/// The mark of a packet that the vxlan device is to turn into one of a [lane](crate::lane)'s own. The lane's number is added.
+pub const LANE_ERRAND: u32 = 0x6f76_0000;
+
 /// The priorities (`skb->priority`) of a client's packet that the host has translated to a transit address. Its mark is the task's key into `BACKEND`.
 pub mod forwarded {
     /// All have these bits.

@@ -20,6 +20,10 @@ shared! {
 pub const NETWORK_INTERNAL: u32 = 1;
 /// [`Network::flags`]: its packets are encrypted on the underlay.
 pub const NETWORK_ENCRYPTED: u32 = 2;
+/// [`Network::flags`]: its connections may use [lanes](crate::lane).
+pub const NETWORK_ACCEPTS_LANES: u32 = 4;
+/// [`Network::flags`]: this node offers them on every NIC.
+pub const NETWORK_WANTS_LANES: u32 = 8;
 
 /// The Ethernet address with which every network's gateway answers (locally administered).
 pub const GATEWAY_MAC: [u8; 6] = [0x02, 0x42, 0x00, 0x00, 0x00, 0x01];

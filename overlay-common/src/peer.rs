@@ -51,6 +51,9 @@ pub const ENCAP_NATIVE: u32 = 1;
 pub const ENCAP_DEVICE: u32 = 2;
 /// [`Peer::encap`]: the device writes them for containers' GSO packets of TCP, and the program for all others.
 pub const ENCAP_GSO_BY_DEVICE: u32 = 3;
+/// [`Peer::encap`]: the program writes them, and the NIC segments TCP, but not inside this tunnel. Busy connections are offered
+/// [lanes](crate::lane), as with [`ENCAP_GSO_BY_DEVICE`].
+pub const ENCAP_WITHOUT_OFFLOAD: u32 = 4;
 
 /// Bytes that VXLAN adds to an inner layer-3 packet on an IPv4 underlay: outer IPv4, UDP, VXLAN and
 /// inner Ethernet (RFC 7348).

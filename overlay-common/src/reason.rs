@@ -150,9 +150,8 @@ reasons! {
     /// A packet of an encrypted network was about to leave unencrypted.
     Unencrypted = 82, "unencrypted", "a packet in an encrypted network was about to be sent unencrypted because the kernel's xfrm policies are \
          missing; run `overlay repair` to restore them";
-    /// A packet without a tunnel is not from a peer's address at that peer's device.
-    DirectRefused = 83, "direct-refused", "a packet for a network with direct routing arrived from an address that no node on that interface has; the \
-         sender has just started, or the packet is forged";
+    /// Data has arrived in a lane whose handshake is not complete, or with flags that a lane never has.
+    DirectRefused = 83, "direct-refused", "data arrived in a lane that is not open; a device between the nodes has changed the packet, or it is forged";
     /// No rule allows the packet.
     Forbidden = 90, "forbidden", "allow-from or allow-to does not allow the connection; run `overlay flows` to list these, and `overlay explain` \
          for the reason";

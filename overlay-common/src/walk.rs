@@ -33,11 +33,11 @@ pub enum Walk {
     Copied = 12,
     /// [Housekeeping](crate::reason::Reason::Housekeeping) of a container's kernel, which ends at the program.
     Consumed = 13,
-    /// Sent to a peer without a tunnel.
+    /// Sent to a peer in a [lane](crate::lane).
     DirectSent = 14,
-    /// Received from a peer without a tunnel.
+    /// Received from a peer in a lane.
     DirectReceived = 15,
-    /// A peer's probe for direct routing, sent back.
+    /// An offer of a lane, or a packet that opens or closes one.
     DirectProbe = 16,
     /// From a container to a VIP, sent on to a task.
     Balanced = 20,

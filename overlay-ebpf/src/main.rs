@@ -333,7 +333,7 @@ fn carry_out(frame: &mut TcFrame, verdict: Verdict, hook: Hook, length: u32) -> 
             }
         }
         Delivery::RedirectNeighbour => {
-            if is_from_here {
+            if is_from_here && verdict.walk != Some(Walk::DirectSent) {
                 traffic::count_sent(frame, length);
             }
             context::redirect_neighbour(ifindex, verdict.next_hop)

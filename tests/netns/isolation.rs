@@ -10,11 +10,11 @@ use anyhow::Result;
 use overlay_tests::{
     Container, Counters, Host, KernelHost, Namespace, Session, StaticConfig, Underlay, Wiring,
     cluster::{self, Guest},
-    direct_routing::await_reason,
     kernel_vxlan::KernelNetwork,
+    lanes::{BUSY, carry},
     link,
     static_config::{Network, Node},
-    traffic::{Ping, any},
+    traffic::{Ping, any, sockets::TIMEOUT},
 };
 
 use crate::scene::exchange_messages;
@@ -102,17 +102,25 @@ fn networks_with_the_same_addresses_are_isolated() {
 }
 
 #[test]
-fn networks_with_the_same_addresses_get_no_direct_routing() {
+fn connections_with_the_same_addresses_and_ports_get_lanes_of_their_own() {
     let twins = TwinNetworks::new(Network::direct_routing);
-    await_reason(&twins.a, "b", "overlaps a subnet of network");
+    let connections = twins.containers.iter().map(|[near, far]| {
+        let to = (far.addresses[0], 5000).into();
+        let listener = far.namespace().listen(to).expect("a server");
+        let client = near
+            .namespace()
+            .connect_from(5001, to, TIMEOUT)
+            .expect("a connection");
+        (client, listener.accept().expect("a client").0)
+    });
+    let connections: Vec<_> = connections.collect();
 
-    networks_with_the_same_addresses_work_side_by_side(&twins);
-    assert_eq!(
-        Counters::of(&twins.a)
-            .expect("counters")
-            .walk("direct-sent"),
-        0
-    );
+    overlay_tests::eventually(6 * TIMEOUT, "each has a lane", || {
+        for (client, server) in &connections {
+            carry(client, server, BUSY, || ()).expect("all data");
+        }
+        overlay_tests::lanes::count(&twins.a, "open").expect("a status") == 2
+    });
 }
 
 fn networks_with_the_same_addresses_work_side_by_side(twins: &TwinNetworks) {

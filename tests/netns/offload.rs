@@ -115,22 +115,15 @@ fn a_strict_output_chain_loses_no_gso_packet() {
 }
 
 #[test]
-fn doctor_suggests_direct_routing_for_a_nic_with_plain_tso_only() {
+fn a_nic_that_loses_its_tunnel_offload_no_longer_gets_the_devices_packets() {
     let pair = with_virtio(Families::V4);
-    let is_suggested = || {
-        pair.a
-            .output(&["doctor", "--format=json"])
-            .expect("checks")
-            .contains("set `direct_routing: true`")
-    };
-    assert!(!is_suggested());
+    assert!(talk(&pair)[0].walk("device") > 0);
 
     pair.a
         .namespace()
         .exec("ethtool", &["-K", "eth0", "tx-udp_tnl-segmentation", "off"])
         .expect("no offload");
 
-    assert!(is_suggested());
     eventually(
         Duration::from_secs(10),
         "the programs encapsulate all",

@@ -140,6 +140,8 @@ impl Fixture {
             shards,
             shard_length,
             flow_batch: quota::batch(flows, 2),
+            lane_port: 7946,
+            _reserved: [0; 3],
         };
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../overlay-agent/crates/datapath/bpf/overlay.o");

@@ -27,6 +27,8 @@ fn config(set_retval: u16) -> Config {
         shards: 256,
         shard_length: 256,
         flow_batch: 64,
+        lane_port: 7946,
+        _reserved: [0; 3],
         mark: overlay_common::encryption::MARK,
     }
 }

@@ -73,7 +73,6 @@ impl Container {
                 host.log_tail()
             )
         })?;
-        crate::direct_routing::settle(host, network)?;
         let mut appeared = link::list(&self.namespace)?;
         appeared.retain(|link| before.iter().all(|old| old.index != link.index));
         ensure!(

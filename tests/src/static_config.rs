@@ -68,7 +68,7 @@ pub struct Network(Value);
 impl Network {
     pub fn new(name: &str, vni: u32, subnets: &[&str]) -> Self {
         let network = Self(json!({ "name": name, "vni": vni, "subnets": subnets }));
-        if crate::direct_routing::is_everywhere() {
+        if crate::lanes::is_everywhere() {
             network.direct_routing()
         } else {
             network

@@ -245,7 +245,7 @@ impl Swarm {
         let needs_tunnel = options
             .iter()
             .any(|it| it.contains("encrypted") || it.contains("ingress"));
-        if crate::direct_routing::is_everywhere() && !needs_tunnel {
+        if crate::lanes::is_everywhere() && !needs_tunnel {
             arguments.push("--opt=direct-routing");
         }
         arguments.push(name);

@@ -58,7 +58,7 @@ pub enum Offloads {
     Off,
     /// The sender splits them, and the receiver merges packets (GRO).
     Gro,
-    /// Only those of plain TCP pass whole. The switch splits and merges those of VXLAN.
+    /// Only those of plain TCP pass whole. The sender splits those of VXLAN, and the switch merges them.
     PlainTso,
     /// As with network cards: besides, checksums are complete on the wire, and a receiver gets its packets in batches.
     Card,
@@ -375,6 +375,10 @@ fn address(machine: &Machine, wiring: Wiring, place: usize) -> Result<()> {
         return Ok(());
     }
     set_features(&machine.namespace, DEVICE, wiring.offloads.features())?;
+    if wiring.offloads == Offloads::PlainTso {
+        let without_tunnels = "tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off";
+        set_features(&machine.namespace, DEVICE, without_tunnels)?;
+    }
     if wiring.offloads == Offloads::Card {
         batch(&machine.namespace, Duration::from_micros(200), 2)?;
     }

@@ -103,6 +103,8 @@ fn usual() -> Config {
         shards: 256,
         shard_length: 256,
         flow_batch: 64,
+        lane_port: 7946,
+        _reserved: [0; 3],
         mark: 0xe500_0000,
     }
 }

@@ -3,25 +3,18 @@
 use std::collections::BTreeSet;
 
 use overlay_api::types::Check;
-use overlay_config::Cluster;
-use overlay_datapath::control::planner::direct_routing;
 
 use super::{ok, warn};
 use crate::{
     host_network::{
         interface_name,
-        nics::{Nic, below},
+        nics::{Nic, WITH_ONE_PORT, below},
     },
     shared::Shared,
 };
 
 /// `examples/iperf3.sh` looks for it.
 const NAME: &str = "tunnel offload";
-
-/// Their table of tunnel ports has one entry for VXLAN.
-const WITH_ONE_PORT: [&str; 5] = ["be2net", "bnxt_en", "enic", "fm10k", "mlx4_core"];
-
-const OF_VMXNET3: [u16; 2] = [4789, 8472];
 
 pub(super) fn cards(shared: &Shared) -> Vec<Check> {
     let routes = &shared.summary().underlay_routes;
@@ -31,51 +24,19 @@ pub(super) fn cards(shared: &Shared) -> Vec<Check> {
         .flat_map(|it| below(&interface_name(it)))
         .collect();
     let settings = &shared.settings;
-    let advice = advice(shared);
-    let check = |card: &Nic| {
-        let mut check = judge(card, settings.port, settings.docker.is_for_swarm)?;
-        if let Some(advice) = advice.as_ref().filter(|_| card.splits_tcp) {
-            check.detail = format!("{}; {advice}", check.detail);
-        }
-        Some(check)
-    };
+    let check = |card: &Nic| judge(card, settings.port, settings.docker.is_for_swarm);
     cards.iter().filter_map(check).collect()
 }
 
-/// Suggests direct routing if a peer and a network could have it.
-fn advice(shared: &Shared) -> Option<String> {
-    let is_near = |(peer, route)| {
-        direct_routing::check_route(peer, Some(route), shared.settings.encap).is_ok()
-    };
-    let has_neighbour = shared
-        .summary()
-        .underlay_routes
-        .iter()
-        .map(|(peer, route)| (*peer, route))
-        .any(is_near);
-    let desired = shared.desired();
-    let known = desired
-        .networks
-        .iter()
-        .find(|it| it.allows_direct_routing() && !it.has_direct_routing())?;
-    let name = &known.network.name;
-    let how = if let Cluster::Static(_) = shared.settings.cluster {
-        format!("set `direct_routing: true` for network {name} on all nodes")
-    } else {
-        format!("run `overlay network update --opt direct-routing {name}` on a manager")
-    };
-    has_neighbour.then(|| format!("for faster TCP to the nodes on this link, {how}, unless a firewall or NAT lies between them"))
-}
-
 fn judge(card: &Nic, port: u16, is_beside_docker: bool) -> Option<Check> {
-    const COST: &str = "a stream may only have half the speed of Docker's driver";
+    const COST: &str = "a stream outside of a lane may only have half the speed of Docker's driver";
     let Nic { name, driver, .. } = card;
     if !card.splits_tunnels {
         let detail = format!(
-            "{name} ({driver}) has none, so the processor splits the packets of any overlay network"
+            "{name} ({driver}) has none, so the processor splits the packets of any tunnel"
         );
         Some(ok(NAME, detail))
-    } else if driver == "vmxnet3" && !OF_VMXNET3.contains(&port) {
+    } else if card.refuses(port) {
         Some(warn(
             NAME,
             format!(

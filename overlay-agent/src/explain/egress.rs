@@ -3,10 +3,7 @@
 use overlay_config::Cluster;
 use overlay_datapath::{
     bpf::KernelInspector,
-    control::{
-        Hook, Inspect as _, Key, OperationError, Program, Row,
-        planner::{self, direct_routing::Obstacle},
-    },
+    control::{Hook, Inspect as _, Key, OperationError, Program, Row, planner},
 };
 use overlay_kernel::netlink::Socket;
 use overlay_model::{
@@ -14,7 +11,7 @@ use overlay_model::{
 };
 
 use super::{delivery, ipsec, outside, path, query::Query, service, steps::Steps, switch};
-use crate::{doctor, host_network::TUNNEL_NAME, shared::Shared};
+use crate::{doctor, host_network::TUNNEL_NAME, shared::Shared, status::lanes::Survey};
 
 /// Walks to the end or to the step that stops the packet; returns whether it arrives.
 pub(super) fn walk(
@@ -266,15 +263,7 @@ fn send(
             );
         }
     }
-    let direct = direct_path(shared, query, peer);
-    match &direct {
-        Some(Err(reason)) => steps.note("direct routing", format!("not used, because {reason}")),
-        Some(Ok(())) if query.port.is_none() => steps.note(
-            "direct routing",
-            "TCP is sent to the node's MAC address without a tunnel",
-        ),
-        Some(Ok(())) | None => {}
-    }
+    note_lanes(shared, query, peer, steps);
     if is_encrypted || peer.encap == Encap::Device {
         match socket.find_link(TUNNEL_NAME) {
             Ok(Some(link)) if link.is_up() => {
@@ -290,11 +279,6 @@ fn send(
                 );
             }
         }
-    } else if direct == Some(Ok(())) && query.port.is_some() {
-        steps.pass(
-            "encapsulation",
-            "none: sent to the node's MAC address (direct routing)",
-        );
     } else if peer.is_gso_by_device {
         steps.pass("encapsulation", format!("done by the eBPF program; for GSO packets by {TUNNEL_NAME}, if the host's output rules allow it"));
     } else {
@@ -314,21 +298,21 @@ fn send(
     true
 }
 
-/// `None` if direct routing is not for this packet.
-fn direct_path(shared: &Shared, query: &Query, peer: &PeerEntry) -> Option<Result<(), Obstacle>> {
-    let subnet = query.network.subnet_of(query.destination.address)?;
-    let is_eligible = shared
-        .desired()
-        .network_by_vni(query.network.vni)?
-        .has_direct_routing()
-        && subnet.contains(&query.source.address)
-        && query.port.is_none_or(|it| it.protocol == Protocol::Tcp);
-    shared
-        .peer_paths
-        .lock()
-        .get(&(subnet, peer.remote))
-        .filter(|_| is_eligible)
-        .cloned()
+fn note_lanes(shared: &Shared, query: &Query, peer: &PeerEntry, steps: &mut Steps) {
+    let (desired, lanes) = (shared.desired(), Survey::of(shared));
+    let network = desired.network_by_vni(query.network.vni);
+    if query.network.subnet_of(query.source.address).is_some()
+        && query.port.is_none_or(|it| it.protocol == Protocol::Tcp)
+        && network.is_some_and(|it| lanes.is_wanted(it, peer.remote))
+    {
+        if let Some(reason) = lanes.obstacle(peer.remote) {
+            steps.note("lanes", format!("not used, because {reason}"));
+        } else {
+            let port = shared.settings.lane_port;
+            let text = format!("a busy TCP connection leaves the tunnel for a lane to port {port}");
+            steps.pass("lanes", text);
+        }
+    }
 }
 
 fn note_mtu(

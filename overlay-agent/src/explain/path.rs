@@ -16,18 +16,14 @@ pub(super) struct Carriage {
     pub(super) is_encrypted: bool,
     /// `None` if any will do.
     pub(super) protocol: Option<Protocol>,
-    /// Whether its network has direct routing, and it is a container's own packet.
-    pub(super) may_be_direct: bool,
 }
 
 impl Carriage {
-    fn is_stopped_by(self, problem: &Problem, is_direct: bool) -> bool {
-        let is_tcp = self.protocol == Some(Protocol::Tcp);
-        let has_tunnel = !(is_direct && (is_tcp || self.protocol.is_none()));
+    fn is_stopped_by(self, problem: &Problem) -> bool {
         match problem.blocked {
-            Some(Blocked::Unencrypted) => !self.is_encrypted && has_tunnel,
+            Some(Blocked::Unencrypted) => !self.is_encrypted,
             Some(Blocked::Encrypted) => self.is_encrypted,
-            Some(Blocked::Tcp) => is_tcp && has_tunnel,
+            Some(Blocked::Tcp) => self.protocol == Some(Protocol::Tcp),
             None => false,
         }
     }
@@ -65,15 +61,9 @@ pub(super) fn walk(
             .values()
             .filter(|it| it.data_path == *address);
         let problems = members.flat_map(|it| shared.problems.of(Kind::Path, &it.id.to_string()));
-        let is_direct = carriage.may_be_direct
-            && shared
-                .peer_paths
-                .lock()
-                .iter()
-                .any(|((_, peer), path)| peer == address && path.is_ok());
         let (stopping, rest): (Vec<_>, Vec<_>) = problems
             .map(|it| it.problem)
-            .partition(|it| carriage.is_stopped_by(it, is_direct));
+            .partition(|it| carriage.is_stopped_by(it));
         blocked.extend(stopping.into_iter().next());
         others.extend(rest.into_iter().filter(|it| it.blocked.is_none()));
     }

@@ -203,7 +203,6 @@ pub(super) fn serve(
     let carriage = Carriage {
         is_encrypted: entry.is_encrypted,
         protocol: Some(port.protocol),
-        may_be_direct: false,
     };
     Ok(service::reach(
         shared,

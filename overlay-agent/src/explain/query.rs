@@ -8,7 +8,7 @@ use std::{
 };
 
 use overlay_api::ApiError;
-use overlay_model::{Attachment, ClusterNetwork, Network, OverlayAddress, Vni};
+use overlay_model::{Attachment, Network, OverlayAddress, Vni};
 
 use super::{egress::lease_holder, path::Carriage, port::Port, steps::Steps};
 use crate::{
@@ -104,7 +104,6 @@ impl Query {
         Carriage {
             is_encrypted: known.is_some_and(|it| it.encrypted),
             protocol: self.port.map(|port| port.protocol),
-            may_be_direct: known.is_some_and(ClusterNetwork::has_direct_routing),
         }
     }
 

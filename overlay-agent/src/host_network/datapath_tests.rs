@@ -82,6 +82,7 @@ impl Host {
         let features = Features::probe(mode).unwrap();
         let pins = Pins::prepare(self.run_dir(), &limits)?;
         let config = DatapathConfig {
+            lane_port: 7946,
             address: [192, 0, 2, 1].into(),
             tunnel_ifindex: self.ifindex,
             port: 4789,

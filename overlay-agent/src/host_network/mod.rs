@@ -1,7 +1,6 @@
 //! The host's network: the devices, rules and settings that the agent creates, and the underlay that it reads.
 
 pub(crate) mod boot;
-pub(crate) mod bridge_filter;
 pub(crate) mod channel;
 #[cfg(test)]
 mod datapath_tests;
@@ -14,7 +13,6 @@ pub(crate) mod docker_ranges;
 pub(crate) mod firewall;
 pub(crate) mod foreign;
 pub(crate) mod forwarding;
-pub(crate) mod frames;
 mod gateway;
 pub(crate) mod gateway_port;
 pub(crate) mod groups;
@@ -144,6 +142,11 @@ impl KernelHostNetwork {
     /// Keeps masquerading from using the gossip's UDP port.
     pub(crate) fn reserve_gossip_port(&mut self, port: u16) {
         self.gateway.rules.gossip_port = Some(port);
+    }
+
+    /// Keeps containers from sending what other nodes would take for the packets of lanes with this port.
+    pub(crate) fn guard_lanes(&mut self, port: u16) {
+        self.gateway.rules.lane_port = port;
     }
 
     /// Relies on the eBPF programs to stop host processes from binding to ports in published ranges.

@@ -54,7 +54,7 @@ impl KernelUnderlay {
         source: IpAddr,
         destination: IpAddr,
         treatment: Treatment,
-        devices: &mut BTreeMap<u32, (Link, Vec<Nic>)>,
+        devices: &mut BTreeMap<u32, (Link, Vec<Nic>, bool)>,
     ) -> Result<Option<UnderlayRoute>, netlink::Error> {
         // If the lookup fails, a packet would be refused as well.
         let Ok(resolved) = self.socket.lookup(destination, Some(source)) else {
@@ -64,12 +64,15 @@ impl KernelUnderlay {
             return Ok(None);
         }
         let ifindex = resolved.ifindex;
-        let (link, nics) = match devices.get(&ifindex) {
+        let (link, nics, lacks_offload) = match devices.get(&ifindex) {
             Some(known) => known,
             None => match if_found(self.socket.link_by_index(ifindex))? {
                 Some(link) => {
                     let nics = nics::below(&link.name);
-                    devices.entry(ifindex).or_insert((link, nics))
+                    let lacks_offload = nics::lack_offload(ifindex, &nics, self.port);
+                    devices
+                        .entry(ifindex)
+                        .or_insert((link, nics, lacks_offload))
                 }
                 None => return Ok(None),
             },
@@ -89,6 +92,7 @@ impl KernelUnderlay {
             inbound: treatment.inbound,
             is_esp_in_udp: self.encryption.force_udp,
             only_offloads_device: nics.iter().any(Nic::only_offloads_device),
+            lacks_offload: *lacks_offload,
         }))
     }
 }

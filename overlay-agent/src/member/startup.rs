@@ -355,6 +355,7 @@ fn initial_cluster(
 fn plane_settings(context: &Context, local: &LocalNode, view: &ClusterView) -> Settings {
     let mut settings = context.settings.clone();
     settings.port = view.data_path_port;
+    settings.lane_port = local.gossip.port();
     settings.encryption.force_udp |= local.behind.is_some();
     settings.translated_address = local.behind.map(|_| local.data_path);
     settings

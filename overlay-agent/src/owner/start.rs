@@ -53,6 +53,7 @@ pub(crate) fn start(
     lro::disable();
     let mut host_network = KernelHostNetwork::open(settings.port, &settings.run_dir)?;
     host_network.set_interface_kind(settings.interfaces);
+    host_network.guard_lanes(settings.lane_port);
     if let Cluster::Swarm(swarm) = &settings.cluster {
         host_network.reserve_gossip_port(swarm.gossip_port);
     }
@@ -251,6 +252,7 @@ pub(crate) fn datapath_config(
         address,
         tunnel_ifindex: tunnel,
         port: settings.port,
+        lane_port: settings.lane_port,
         source_ports: local_ports(),
         event_sample: settings.event_sample,
         kernel_vxlan: settings.encap == Encap::Device,

@@ -21,7 +21,7 @@ use overlay_api::types::{AuditSummary, EncryptionStatus};
 use overlay_config::Settings;
 use overlay_datapath::{
     bpf::{self, Features, KernelInspector, Pins},
-    control::{Table, Tables, XdpStatus, planner::direct_routing::Obstacle},
+    control::{Table, Tables, XdpStatus},
 };
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{
@@ -45,9 +45,6 @@ const SCARCE: Duration = Duration::from_secs(15);
 
 /// Time enough to replace a DNS server that hangs.
 const SERVED_WITHIN: Duration = Duration::from_secs(4);
-
-/// Whether direct routing is in use, by subnet and by the peer's underlay address.
-pub(crate) type PeerPaths = BTreeMap<(IpNet, IpAddr), Result<(), Obstacle>>;
 
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -85,8 +82,6 @@ pub(crate) struct Shared {
     encryption: RwLock<Option<EncryptionStatus>>,
     /// The nodes with which the current keys are in use in both directions. Written by the encryption task.
     pub(crate) partners: Mutex<BTreeSet<NodeId>>,
-    /// Written by the task that probes them.
-    pub(crate) peer_paths: Mutex<PeerPaths>,
 }
 
 /// The state of the tables, in numbers.
@@ -172,7 +167,6 @@ impl Shared {
             summary: RwLock::default(),
             encryption: RwLock::default(),
             partners: Mutex::default(),
-            peer_paths: Mutex::default(),
         }
     }
 

@@ -9,20 +9,21 @@ use overlay_api::{
     ApiError,
     types::{
         AttachKind, AuditSummary, Balancing, DropCount, EndpointInfo, EndpointState, FlowOwner,
-        MapUse, MissingFeature, Mode, NetworkContainer, NetworkInfo, NetworkPeer, PeerPath,
-        ProblemInfo, Stats, Status, WalkCount,
+        MapUse, MissingFeature, Mode, NetworkContainer, NetworkInfo, NetworkPeer, ProblemInfo,
+        Stats, Status, WalkCount,
     },
 };
 use overlay_config::{Cluster, Settings};
 use overlay_datapath::{
     bpf::{self, ABI_VERSION, AttachMode, Counters, Features, map_name},
-    control::{Table, planner::direct_routing::Obstacle},
+    control::Table,
 };
 use overlay_model::{
     Attachment, ClusterNetwork, DnsCounts, Exact, NamespaceId, Network, Node, OverlayAddress,
     Protocol, TransitPools,
 };
 
+use super::lanes::Survey;
 use crate::{
     agent::Agent,
     host_network::endpoint_states,
@@ -76,6 +77,7 @@ pub(crate) fn waiting(agent: &Agent, locked: bool) -> Status {
         maps: Vec::new(),
         flow_owners: Vec::new(),
         direct_routing: Vec::new(),
+        lanes: Vec::new(),
         audit: AuditSummary::default(),
         missing_features: missing(features),
         names: None,
@@ -113,7 +115,7 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
             bytes: map.bytes,
         }
     });
-    let features = &shared.features;
+    let (features, lanes) = (&shared.features, Survey::of(shared));
     Status {
         node: shared.node_name(),
         mode: mode(settings),
@@ -141,10 +143,8 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         programmed_ms: u64::try_from(summary.programmed.as_millis()).unwrap_or(u64::MAX),
         maps: maps.collect(),
         flow_owners: flow_owners(shared),
-        direct_routing: peer_paths(shared)
-            .into_iter()
-            .map(|(path, _)| path)
-            .collect(),
+        direct_routing: lanes.paths().into_iter().map(|(path, _)| path).collect(),
+        lanes: lanes.peers(),
         audit: summary.audit,
         missing_features: missing(features),
         names: dns::status(shared),
@@ -156,26 +156,6 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         problems: problems(&shared.problems),
         cluster: None,
     }
-}
-
-/// The paths of direct routing, each with what keeps it in the tunnel.
-pub(crate) fn peer_paths(shared: &Shared) -> Vec<(PeerPath, Option<Obstacle>)> {
-    let (desired, paths) = (shared.desired(), shared.peer_paths.lock().clone());
-    let described = paths.into_iter().filter_map(|((subnet, peer), path)| {
-        let mut networks = desired.networks.iter().filter(|it| it.has_direct_routing());
-        let known = networks.find(|it| it.network.subnets.contains(&subnet))?;
-        let described = PeerPath {
-            node: desired.node_at(peer)?.name.clone(),
-            network: known.network.name.clone(),
-            subnet: subnet.to_string(),
-            direct: path.is_ok(),
-            reason: path
-                .as_ref()
-                .map_or_else(ToString::to_string, |()| "probes return".to_owned()),
-        };
-        Some((described, path.err()))
-    });
-    described.collect()
 }
 
 /// Those who had most entries in the table of connections at the last sweep.

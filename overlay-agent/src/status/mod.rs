@@ -3,6 +3,7 @@
 pub(crate) mod audits;
 mod control_counts;
 pub(crate) mod endpoints;
+pub(crate) mod lanes;
 pub(crate) mod limits;
 pub(crate) mod local;
 pub(crate) mod managers;

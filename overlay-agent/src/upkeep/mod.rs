@@ -10,7 +10,7 @@
 //! | `sockets` | backends that are gone | terminated sockets in containers |
 //! | `groups` | the ring buffer of membership reports | the multicast groups of endpoints |
 //! | `captures` | the host's packet sockets | packets that pass the host ends at which somebody captures |
-//! | `direct_routing` | time | probes, and the maps of direct routing |
+//! | `lanes` | time | resets of abandoned lanes |
 //! | `drops` | the ring buffer of sampled drops | events for `overlay monitor` |
 //! | `dns` | changes of names and endpoints | the DNS server, its sockets and its state |
 
@@ -19,12 +19,12 @@ mod captures;
 mod conntrack;
 mod container_links;
 pub(crate) mod data_directory;
-mod direct_routing;
 pub(crate) mod dns;
 mod drops;
 mod firewall;
 mod flows;
 mod groups;
+mod lanes;
 mod netlink;
 mod sockets;
 
@@ -116,7 +116,7 @@ pub(crate) async fn start(
         "sockets",
         sockets::terminate_sockets(gone_backends, shared()),
     );
-    tasks.spawn("direct routing", direct_routing::probe(shared()));
+    tasks.spawn("lanes", lanes::tidy(shared()));
     tasks.spawn("drops", drops::report(ring, events, shared()));
     tasks.spawn(
         "DNS",

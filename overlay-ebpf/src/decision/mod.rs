@@ -1,6 +1,7 @@
 //! Where a packet goes.
 
 pub mod cache;
+pub mod lane;
 pub mod mesh;
 pub mod outbound;
 pub mod path_mtu;

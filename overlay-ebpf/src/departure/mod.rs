@@ -3,4 +3,5 @@
 pub mod ecn;
 pub mod egress;
 pub mod entropy;
+pub mod lane;
 pub mod outer;

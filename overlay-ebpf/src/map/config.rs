@@ -24,6 +24,8 @@ static CONFIG: Config = Config {
     shards: 0,
     shard_length: 0,
     flow_batch: 0,
+    lane_port: 0,
+    _reserved: [0; 3],
 };
 
 /// Declares a reader for each field. Volatile, because the compiler must not assume the zeros above.
@@ -77,4 +79,6 @@ settings! {
     shard_length: u32;
     /// How many changes of a counter a CPU gathers.
     flow_batch: u32;
+    /// TCP port of lanes.
+    lane_port: u16;
 }

@@ -1,5 +1,5 @@
 //! The maps: one file each, with its declaration and the only functions that access it. The programs write counters,
-//! events, flows, redirected sockets and learned Ethernet addresses. The agent writes everything else.
+//! events, flows, lanes, redirected sockets and learned Ethernet addresses. The agent writes everything else.
 //!
 //! **Entries may change while they are read.** A program holds a reference to an entry while the agent removes or replaces
 //! it. The kernel then may give its memory to another key at once, and the program reads that key's value, or parts of
@@ -24,13 +24,13 @@ pub(crate) mod contact;
 pub(crate) mod counter;
 pub(crate) mod deadline;
 pub(crate) mod detour;
-pub(crate) mod direct_routing;
 pub(crate) mod endpoint;
 pub(crate) mod event;
 pub(crate) mod flow;
 pub(crate) mod fragment;
 pub(crate) mod holder;
 pub(crate) mod interface;
+pub(crate) mod lane;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod path;

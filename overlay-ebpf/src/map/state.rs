@@ -15,7 +15,7 @@ use zerocopy::FromZeros;
 use super::{cache, scratch};
 
 /// Room for the slots of one program.
-type Memory = MaybeUninit<[u64; 192]>;
+type Memory = MaybeUninit<[u64; 224]>;
 
 #[repr(C)]
 pub(super) struct PerCpu {

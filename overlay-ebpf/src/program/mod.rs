@@ -10,6 +10,7 @@
 //! | [`nat`] | rewrites addresses and ports for both of them |
 //! | [`conntrack`] | the table of connections, for policies and NAT |
 //! | [`forward`] | sends the packet to a container, a node or the host |
+//! | [`lane`] | carries a busy TCP connection between two nodes without the tunnel |
 //! | [`respond`] | turns the packet into a response to its sender: ARP, an ICMP error, a reset |
 //! | [`count`] | counters and events |
 
@@ -18,6 +19,7 @@ mod conntrack;
 pub(crate) mod count;
 pub(crate) mod forward;
 pub(crate) mod hook;
+mod lane;
 mod mesh;
 mod nat;
 mod origin;

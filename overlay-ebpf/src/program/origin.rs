@@ -32,6 +32,6 @@ pub(super) struct Origin {
     pub(super) protection: Protection,
     /// Whether this host's kernel has forwarded the packet from a client.
     pub(super) is_through_host: bool,
-    /// Whether a peer has sent the packet without a tunnel.
-    pub(super) is_direct: bool,
+    /// Whether a peer has sent the packet in a lane.
+    pub(super) is_in_lane: bool,
 }

@@ -23,7 +23,7 @@ use overlay_ebpf::{
 use super::{
     TcFrame,
     forward::{
-        deliver, direct,
+        deliver,
         encapsulate::{self, Tunnel},
         group::{self, Fanout},
         next_hop, oversize, path, sources, stamp,
@@ -92,9 +92,6 @@ pub(super) fn decide<const IS_UNDERLAY: bool>(
         };
         classify(frame, received)
     })?;
-    if IS_UNDERLAY && matches!(step, Step::Mesh) && origin.peer == 0 && !origin.is_through_host {
-        direct::receive(frame, origin, step)?;
-    }
     barrier();
     let mesh = &mut slots.mesh;
     match step {
@@ -175,7 +172,7 @@ fn to_endpoint<const IS_UNDERLAY: bool>(
             return Err(Reason::ForeignSender);
         }
         Walk::Decrypted
-    } else if IS_UNDERLAY && origin.is_direct {
+    } else if IS_UNDERLAY && origin.is_in_lane {
         Walk::DirectReceived
     } else if IS_UNDERLAY {
         Walk::Decapsulated

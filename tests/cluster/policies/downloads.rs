@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_tests::Namespace;
+use overlay_tests::{Namespace, lanes};
 
 use super::probe::{self, Servers};
 
@@ -26,9 +26,18 @@ pub(super) struct Download {
 }
 
 impl Download {
-    /// Connects to port 80 of one of the `servers`.
-    pub(super) fn open(from: &Namespace, to: IpAddr, servers: &[&Servers], is_idle: bool) -> Self {
+    /// Connects to port 80 of one of the `servers`. With `has_lane`, the server first sends enough to get one.
+    pub(super) fn open(
+        from: &Namespace,
+        to: IpAddr,
+        servers: &[&Servers],
+        is_idle: bool,
+        has_lane: bool,
+    ) -> Self {
         let [client, server] = probe::connect(from, (to, 80), servers);
+        if has_lane {
+            lanes::carry(&server, &client, 2 << 20, || ()).expect("a download");
+        }
         server.set_nonblocking(true).expect("an option");
         server.set_nodelay(true).expect("an option");
         Self {

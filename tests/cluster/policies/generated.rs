@@ -70,6 +70,7 @@ struct World {
     /// Of the network, of services and of containers, by name.
     lists: BTreeMap<&'static str, Lists>,
     is_audited: bool,
+    has_lanes: bool,
     random: StdRng,
 }
 
@@ -95,6 +96,7 @@ impl World {
             scene,
             lists: BTreeMap::new(),
             is_audited: false,
+            has_lanes: options.contains(&"direct-routing"),
             random: StdRng::seed_from_u64(seed),
         };
         world.members = (0..CONTAINERS.len())
@@ -429,7 +431,10 @@ impl World {
         let both = chosen.flat_map(|way| [(*way, false), (*way, true)]);
         both.map(|(way @ (sender, address, _), is_idle)| {
             let from = self.members[sender].namespace();
-            (way, Download::open(from, address, &servers, is_idle))
+            (
+                way,
+                Download::open(from, address, &servers, is_idle, self.has_lanes),
+            )
         })
         .collect()
     }
@@ -498,7 +503,7 @@ fn packets_and_explain_agree_with_the_model_after_every_step() {
 }
 
 #[test]
-fn policies_hold_with_direct_routing() {
+fn policies_hold_in_lanes() {
     let world = follow_the_model(&["direct-routing"]);
     for host in world.scene.swarm.hosts() {
         let counted = overlay_tests::Counters::of(host).expect("counters");

@@ -42,6 +42,12 @@ pub enum Traffic {
     Requests,
     /// Requests on 900 open TCP connections in turn, 1000/s
     Pool,
+    /// Requests and responses of 64 KiB on one TCP connection, 1000/s
+    Requests64k,
+    /// The same on 1000 open TCP connections in turn
+    BusyPool,
+    /// TCP connections that end after a response of 640 KiB, 1000/s
+    Files,
 }
 
 impl Traffic {
@@ -58,6 +64,9 @@ impl Traffic {
             Self::Connections => "connections",
             Self::Requests => "requests",
             Self::Pool => "pool",
+            Self::Requests64k => "requests64k",
+            Self::BusyPool => "busy-pool",
+            Self::Files => "files",
         }
     }
 }

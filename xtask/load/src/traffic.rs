@@ -27,6 +27,11 @@ const FLOWS: Range<u16> = 20_000..30_000;
 
 /// The connections of a pool.
 const POOL: usize = 900;
+const BUSY_POOL: usize = 1000;
+
+/// Bytes of a large message, and of a response that ends just after its connection has got a lane.
+const LARGE: usize = 64 << 10;
+const FILE: usize = 640 << 10;
 
 /// Bytes of one read from a stream, and of a page of memory.
 const READ: usize = 128 << 10;
@@ -60,9 +65,11 @@ pub(super) enum Sockets {
     Connections {
         way: Way,
         listener: TcpListener,
+        /// Bytes.
+        response: usize,
     },
-    /// Both ends of each connection, the next one first.
-    Pool(Vec<(TcpStream, TcpStream)>),
+    /// Both ends of each connection, the next one first, and the bytes of a message.
+    Pool(Vec<(TcpStream, TcpStream)>, usize),
 }
 
 impl Sockets {
@@ -76,6 +83,11 @@ impl Sockets {
             way: way.clone(),
             is_download: traffic == Traffic::Download,
             data: vec![0; kibibytes << 10],
+        };
+        let pool = |count, message| {
+            let listener = tcp_server(way)?;
+            let pool = (0..count).map(|_| connect(way, &listener));
+            anyhow::Ok(Self::Pool(pool.collect::<Result<_>>()?, message))
         };
         Ok(match traffic {
             Traffic::Packets | Traffic::Flows => {
@@ -113,16 +125,19 @@ impl Sockets {
             Traffic::Stream64k => stream(64),
             Traffic::Stream128k | Traffic::Download => stream(128),
             Traffic::Stream1m => stream(1024),
-            Traffic::Connections => Self::Connections {
+            Traffic::Connections | Traffic::Files => Self::Connections {
                 way: way.clone(),
                 listener: tcp_server(way)?,
+                response: if traffic == Traffic::Files {
+                    FILE
+                } else {
+                    MESSAGE
+                },
             },
-            Traffic::Requests => Self::Pool(vec![connection(way)?]),
-            Traffic::Pool => {
-                let listener = tcp_server(way)?;
-                let pool = (0..POOL).map(|_| connect(way, &listener));
-                Self::Pool(pool.collect::<Result<_>>()?)
-            }
+            Traffic::Requests => pool(1, MESSAGE)?,
+            Traffic::Pool => pool(POOL, MESSAGE)?,
+            Traffic::Requests64k => pool(1, LARGE)?,
+            Traffic::BusyPool => pool(BUSY_POOL, LARGE)?,
         })
     }
 
@@ -146,8 +161,12 @@ impl Sockets {
                 stream(ends, sockets, data, length / WARM_UP)?;
                 stream(ends, sockets, data, length)
             }
-            Self::Connections { way, listener } => connections(ends, way, listener, length),
-            Self::Pool(pool) => pooled(ends, pool, length),
+            Self::Connections {
+                way,
+                listener,
+                response,
+            } => connections(ends, (way, listener), *response, length),
+            Self::Pool(pool, message) => pooled(ends, pool, *message, length),
         }
     }
 }
@@ -313,15 +332,21 @@ fn stream(
 }
 
 /// The server closes first, so that the client's ports stay free.
-fn connections(ends: Ends, way: &Way, listener: &TcpListener, length: Duration) -> Result<f64> {
+fn connections(
+    ends: Ends,
+    (way, listener): (&Way, &TcpListener),
+    response: usize,
+    length: Duration,
+) -> Result<f64> {
     enter(&way.client)?;
     let ask = || {
+        let mut room = vec![0; response];
         let (begin, mut count) = (Instant::now(), 0.0);
         loop {
             let message = if begin.elapsed() < length { MORE } else { LAST };
             let mut stream = TcpStream::connect(way.to)?;
             stream.write_all(&message)?;
-            stream.read_exact(&mut [0; MESSAGE])?;
+            stream.read_exact(&mut room)?;
             ensure!(
                 stream.read(&mut [0])? == 0,
                 "unexpected data after the response"
@@ -333,37 +358,47 @@ fn connections(ends: Ends, way: &Way, listener: &TcpListener, length: Duration) 
         }
     };
     let answer = || {
-        let mut message = MORE;
+        let (mut message, response) = (MORE, vec![0; response]);
         while message != LAST {
             let (mut stream, _) = listener.accept()?;
             stream.read_exact(&mut message)?;
-            stream.write_all(&message)?;
+            stream.write_all(&response)?;
         }
         Ok(())
     };
     Ok(ends.run(ask, answer)?.0)
 }
 
-fn pooled(ends: Ends, pool: &mut [(TcpStream, TcpStream)], length: Duration) -> Result<f64> {
+fn pooled(
+    ends: Ends,
+    pool: &mut [(TcpStream, TcpStream)],
+    bytes: usize,
+    length: Duration,
+) -> Result<f64> {
     let ask = || {
+        let mut message = vec![0; bytes];
         let (begin, mut count) = (Instant::now(), 0_u32);
         for mut client in pool.iter().map(|(client, _)| client).cycle() {
-            let message = if begin.elapsed() < length { MORE } else { LAST };
+            message[0] = if begin.elapsed() < length {
+                MORE[0]
+            } else {
+                LAST[0]
+            };
             client.write_all(&message)?;
-            client.read_exact(&mut [0; MESSAGE])?;
+            client.read_exact(&mut message)?;
             count += 1;
-            if message == LAST {
+            if message[0] == LAST[0] {
                 break;
             }
         }
         Ok((count, begin.elapsed()))
     };
     let answer = || {
-        let mut message = MORE;
+        let mut message = vec![0; bytes];
         for mut server in pool.iter().map(|(_, server)| server).cycle() {
             server.read_exact(&mut message)?;
             server.write_all(&message)?;
-            if message == LAST {
+            if message[0] == LAST[0] {
                 break;
             }
         }

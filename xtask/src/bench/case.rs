@@ -246,8 +246,10 @@ impl Metric {
             Traffic::Stream64k | Traffic::Stream128k | Traffic::Stream1m | Traffic::Download => {
                 Self::Gbps
             }
-            Traffic::Connections => Self::Connections,
-            Traffic::Requests | Traffic::Pool => Self::Requests,
+            Traffic::Connections | Traffic::Files => Self::Connections,
+            Traffic::Requests | Traffic::Pool | Traffic::Requests64k | Traffic::BusyPool => {
+                Self::Requests
+            }
         }
     }
 

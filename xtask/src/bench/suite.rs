@@ -89,6 +89,10 @@ pub(crate) struct Options {
     #[arg(long, group = "nic")]
     plain_tso: bool,
 
+    /// Do so only for this driver, as with a NIC that only offloads tunnels at Docker's port
+    #[arg(long, group = "nic")]
+    only_dockers_port: bool,
+
     /// Connect the hosts of two subjects by emulated virtio NICs, which offload tunnels from Linux 6.17 on
     #[arg(long, group = "nic", requires = "kernel")]
     virtio: bool,
@@ -255,6 +259,7 @@ fn bars(report: &Report, options: &Options) -> Vec<Bar> {
             Some(_) if case.location == Location::Remote => "through a virtual IP",
             None if options.gro && case.location == Location::Remote => "imitated NIC without TSO",
             None if options.plain_tso => "imitated NIC with plain TSO",
+            None if options.only_dockers_port => "imitated NIC that only offloads Docker's port",
             None if options.virtio => "emulated virtio NIC",
             Some(_) | None => place,
         };
@@ -277,12 +282,12 @@ fn bring_up(
     let wiring = Wiring {
         offloads: if options.gro {
             Offloads::Gro
-        } else if options.plain_tso {
+        } else if options.plain_tso || options.only_dockers_port && name != Name::Docker {
             Offloads::PlainTso
         } else {
             Offloads::On
         },
-        shape: if options.plain_tso {
+        shape: if options.plain_tso || options.only_dockers_port {
             Shape::Switch
         } else {
             Shape::Direct

@@ -63,8 +63,8 @@ const USUAL: [(&str, &[&str]); 2] = [
 /// The test of the test program `cluster` that sends packets through policies. The quick run and the gate have it on 6.1.
 const POLICIES: &str = "agree_with_the_model";
 
-/// Those of its tests of direct routing that the gate has on 6.1.
-const DIRECT_ROUTING: [&str; 2] = ["crosses_an_ipv4_link_without", "a_port_rule_on_the_link"];
+/// Those of its tests of lanes that the gate has on 6.1.
+const LANES: [&str; 2] = ["lanes_cross_an_ipv4_link", "lanes_cross_an_ipv6_link"];
 
 /// The quick run's other tests, on [`WITH_ESP`].
 const ENCRYPTION: &str = "sealed_repaired_and_given_new_keys";
@@ -226,8 +226,8 @@ pub(super) fn every_kernel(kernel: &str, settings: &Settings<'_>) -> Result<Vec<
         machine.program = built("cluster")?;
         let parts: &[&str] = match settings.extent {
             Extent::Quick => &[POLICIES],
-            Extent::Full => &[POLICIES, DIRECT_ROUTING[0], DIRECT_ROUTING[1]],
-            Extent::Suites => &[POLICIES, "direct_routing"],
+            Extent::Full => &[POLICIES, LANES[0], LANES[1]],
+            Extent::Suites => &[POLICIES, "lanes_cross", "gets_lanes_by_default"],
         };
         guests.extend(machine.tests(&listed(&machine.program)?, parts, settings.filter)?);
     }

@@ -9,11 +9,15 @@ pub(super) const FEATURES: &[&str] = &[
     "interop::every_size_crosses_natively_on_an_ipv4",
     "three_packets_instead_of_four",
     "a_busy_flow_reaches_the_next_holder",
-    "crosses_an_ipv4_link_without_a_tunnel",
-    "a_router_and_a_source_check",
-    "a_port_rule_on_the_link",
     "a_strict_output_chain_loses_no_gso",
     "even_segments_to_the_outside",
+    // Lanes.
+    "plain_tso_gets_lanes_by_default",
+    "lanes_cross_an_ipv6_link",
+    "whatever_a_router_does_to_its_lane",
+    "always_breaks_lanes_is_paused",
+    "a_revoked_rule_and_an_ended_task",
+    "no_container_sends_into_a_lane",
     // Protection.
     "networks_with_the_same_addresses_are_isolated",
     "spoofed_packets_are_dropped",

@@ -94,7 +94,7 @@ mod tests {
             gateway: Vec::new(),
             mtu: None,
             internal: false,
-            direct_routing: false,
+            direct_routing: None,
             encrypted,
         };
         let cluster = typed::Cluster {

@@ -62,6 +62,8 @@ pub struct Settings {
     pub interfaces: Interfaces,
     /// UDP port of VXLAN. In a swarm the managers' setting is used instead.
     pub port: u16,
+    /// TCP port of lanes: that of the gossip, once this node is in a swarm. No key sets it.
+    pub lane_port: u16,
     /// The underlay address that other nodes see, if this node has joined a swarm from behind NAT. No key sets it.
     pub translated_address: Option<IpAddr>,
     /// Size of each map, in entries.

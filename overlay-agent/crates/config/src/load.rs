@@ -264,6 +264,7 @@ fn check(
     let limits = datapath::limits(&typed.datapath.limits, needed, balances_sockets, errors);
     let services = services::check(typed.services, errors);
     Some(Settings {
+        lane_port: crate::swarm::GOSSIP_PORT as u16,
         translated_address: None,
         limits,
         encap: typed.datapath.encap,

@@ -57,11 +57,11 @@ pub(super) fn check_all(
         };
         let (internal, encrypted) = (network.internal, network.encrypted);
         let mut known = ClusterNetwork::configured(segment, internal, encrypted);
-        if network.direct_routing {
+        if let Some(is_on) = network.direct_routing {
             known
                 .options
-                .insert(ClusterNetwork::DIRECT_ROUTING.to_owned(), "true".to_owned());
-            if encrypted {
+                .insert(ClusterNetwork::DIRECT_ROUTING.to_owned(), is_on.to_string());
+            if encrypted && is_on {
                 errors.add(at("direct_routing")(Problem::NeedsTunnel));
             }
         }

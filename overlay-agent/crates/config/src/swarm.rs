@@ -11,7 +11,7 @@ use super::{
 };
 
 const CONTROL_PORT: u64 = 2377;
-const GOSSIP_PORT: u64 = 7946;
+pub(super) const GOSSIP_PORT: u64 = 7946;
 
 /// The addresses and ports of a host in a swarm.
 #[derive(Clone, Debug, Eq, PartialEq)]

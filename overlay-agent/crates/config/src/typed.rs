@@ -497,12 +497,11 @@ pub(super) struct Network {
     /// Default: `false`
     #[serde(default)]
     pub(super) encrypted: bool,
-    /// Whether the network's TCP packets reach nodes on the same link [without a tunnel](../networks.md#direct-routing). Encrypted
-    /// networks cannot use direct routing.
+    /// Whether the network's busy TCP connections use [lanes](../networks.md#direct-routing) on every NIC, or never. Encrypted networks
+    /// cannot use them.
     ///
-    /// Default: `false`
-    #[serde(default)]
-    pub(super) direct_routing: bool,
+    /// Default: on NICs that offload TCP, but not the tunnel
+    pub(super) direct_routing: Option<bool>,
 }
 
 /// Blocks by network in the order of the file; a map would hide a duplicate network.

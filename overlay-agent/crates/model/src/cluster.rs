@@ -10,8 +10,8 @@ use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterService, KeyRing, MacAddress, Member, Network, NetworkId, NodeId, Pool, ServiceId,
-    SourceCheck, TaskClaim, Vni, policy::Origin,
+    ClusterService, KeyRing, LaneUse, MacAddress, Member, Network, NetworkId, NodeId, Pool,
+    ServiceId, SourceCheck, TaskClaim, Vni, policy::Origin,
 };
 
 /// A network with all settings of `network create`.
@@ -52,7 +52,7 @@ impl ClusterNetwork {
     /// The option that lets multicast and broadcast reach other nodes.
     pub const MULTICAST: &str = "multicast";
 
-    /// The option that sends TCP to nodes on the same link without a tunnel.
+    /// The option that turns lanes on for every NIC, or off.
     pub const DIRECT_ROUTING: &str = "direct-routing";
 
     /// Whether `network update` can change an option.
@@ -66,12 +66,14 @@ impl ClusterNetwork {
     }
 
     /// Earlier releases store the option for any network.
-    pub fn has_direct_routing(&self) -> bool {
-        self.has_option(Self::DIRECT_ROUTING) && self.allows_direct_routing()
-    }
-
-    pub fn allows_direct_routing(&self) -> bool {
-        !self.encrypted && !self.ingress
+    pub fn lanes(&self) -> LaneUse {
+        let value = self.options.get(Self::DIRECT_ROUTING);
+        match value.map(|value| crate::typed::stored_switch(value)) {
+            _ if self.encrypted || self.ingress => LaneUse::Never,
+            None => LaneUse::WithoutOffload,
+            Some(Some(true)) => LaneUse::Always,
+            Some(Some(false) | None) => LaneUse::Never,
+        }
     }
 
     fn has_option(&self, name: &str) -> bool {

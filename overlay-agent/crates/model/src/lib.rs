@@ -63,7 +63,7 @@ pub use mac::{MacAddress, ParseMacError};
 pub use mark::EncryptionMark;
 pub use member::{Availability, Member, Role};
 pub use name::is_name;
-pub use network::{Network, SourceCheck, Vni, VniError};
+pub use network::{LaneUse, Network, SourceCheck, Vni, VniError};
 pub use node::{Attach, Encap, Interfaces, Node, Xdp};
 pub use plural::count;
 pub use pool::Pool;

@@ -72,6 +72,15 @@ impl FromStr for SourceCheck {
     }
 }
 
+/// Where a network's busy TCP connections leave the tunnel for a lane.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum LaneUse {
+    Never,
+    /// On a NIC that segments TCP, but not inside the tunnel.
+    WithoutOffload,
+    Always,
+}
+
 /// A network: one layer-2 segment over all nodes.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Network {

@@ -47,6 +47,8 @@ pub struct PeerEntry {
     /// Whether containers' GSO packets take the vxlan device, although `encap` is `Native`.
     #[serde(default)]
     pub is_gso_by_device: bool,
+    /// Whether the programs encapsulate them, and the NIC would only segment them without the tunnel.
+    pub lacks_offload: bool,
 }
 
 /// A peer's address, and a device at which the programs decapsulate its packets.
@@ -77,6 +79,7 @@ pub struct NetworkEntry {
     pub mtu: u32,
     /// Whether it has no external access.
     pub is_internal: bool,
+    pub lanes: crate::LaneUse,
     /// Whether its traffic between nodes is encrypted.
     pub is_encrypted: bool,
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The host's route to a peer over the underlay.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct UnderlayRoute {
     /// The underlay device.
     pub ifindex: u32,
@@ -27,6 +28,9 @@ pub struct UnderlayRoute {
     /// Whether its NIC segments the packets of the kernel's vxlan device, but not those that the programs encapsulate.
     #[serde(default)]
     pub only_offloads_device: bool,
+    /// Whether its NIC segments TCP, but not inside the packets that the programs encapsulate.
+    #[serde(default)]
+    pub lacks_offload: bool,
 }
 
 impl UnderlayRoute {

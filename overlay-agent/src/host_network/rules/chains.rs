@@ -13,7 +13,9 @@
 use std::{collections::BTreeSet, fmt::Display, net::IpAddr};
 
 use ipnet::IpNet;
-use overlay_datapath::bpf::{gateway_address, marks::REASSEMBLE, mesh_source};
+use overlay_datapath::bpf::{
+    FIRST_LANE_PORT, LANE_PORTS, gateway_address, marks::REASSEMBLE, mesh_source,
+};
 use overlay_model::{Forwarded, TransitPools};
 
 use super::{DockerRules, alias, masquerade, steering};
@@ -75,6 +77,7 @@ pub(super) struct Table {
     pub(super) this: IpAddr,
     pub(super) vxlan_port: u16,
     pub(super) gossip_port: Option<u16>,
+    pub(super) lane_port: u16,
     pub(super) uses: Uses,
 }
 
@@ -324,6 +327,13 @@ impl Table {
                 self.vxlan_port
             )
         };
+        let lane = |port, other| {
+            let callers = format!("{FIRST_LANE_PORT}-{}", FIRST_LANE_PORT + LANE_PORTS - 1);
+            format!(
+                "th {port} {} th {other} {callers} meta l4proto tcp ct direction original ct status snat drop",
+                self.lane_port
+            )
+        };
         // If the route is missing, packets for containers must not leave elsewhere.
         let devices = self.devices();
         let inward = vec![
@@ -338,6 +348,9 @@ impl Table {
             vxlan("dport"),
             // The same holds for the replies to these, which a container on another node could send from its published port.
             vxlan("sport"),
+            // Peers would take these for the packets of a lane, which connection tracking does not know.
+            lane("dport", "sport"),
+            lane("sport", "dport"),
         ];
         if self.is_steered() {
             last.insert(0, format!("{} goto inward", self.at_front("daddr")));
@@ -391,18 +404,22 @@ impl Table {
             format!("{to_front} jump as_node"),
             format!("{inward} snat to {ip} saddr"),
             format!("{outward} jump to_strangers"),
-            format!("udp sport {} {outward} goto hide", set(&own_ports)),
-            format!(
-                "udp sport {} iifname \"{BRIDGE}\" oifname != \"{BRIDGE}\" goto hide",
-                set(&own_ports)
-            ),
         ];
+        for source in [
+            format!("udp sport {}", set(&own_ports)),
+            format!("tcp sport {}", self.lane_port),
+        ] {
+            first.push(format!("{source} {outward} goto hide"));
+            first.push(format!(
+                "{source} iifname \"{BRIDGE}\" oifname != \"{BRIDGE}\" goto hide"
+            ));
+        }
         if self.is_steered() {
             first.push(format!("{to_front} snat to ip saddr"));
             first.push(format!("ip saddr {} jump forgotten", self.front()));
         }
         vec![
-            ("hide", None, masquerade::rules(&own_ports)),
+            ("hide", None, masquerade::rules(&own_ports, self.lane_port)),
             ("before_snat", Some(hook("nat", "postrouting", 99)), first),
         ]
     }

@@ -1,4 +1,4 @@
-//! The rules for masquerading. A container keeps its source port if that is free, unless it is one of the agent's UDP
+//! The rules for masquerading. A container keeps its source port if that is free, unless it is one of the agent's
 //! ports: the kernel does not look at sockets, and would take the packets of other nodes for answers. Pure.
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
@@ -8,7 +8,7 @@ use super::chains::set;
 /// The kernel replaces lower ports by lower ones.
 const FIRST_UNPRIVILEGED: u16 = 1024;
 
-pub(super) fn rules(own_ports: &BTreeSet<u16>) -> Vec<String> {
+pub(super) fn rules(own_ports: &BTreeSet<u16>, lane_port: u16) -> Vec<String> {
     let text = |ports: &RangeInclusive<u16>| format!("{}-{}", ports.start(), ports.end());
     let gaps = gaps(own_ports);
     let longest = gaps.iter().max_by_key(|gap| gap.len()).map(text);
@@ -17,7 +17,12 @@ pub(super) fn rules(own_ports: &BTreeSet<u16>) -> Vec<String> {
         .map(|ports| format!("udp sport {} masquerade to :{ports}", set(own_ports)));
     let kept = gaps.iter().map(text);
     let kept = kept.map(|ports| format!("udp sport {ports} masquerade to :{ports}"));
-    moved.chain(kept).chain(["masquerade".to_owned()]).collect()
+    let of_lanes = outside_of(&(lane_port..=lane_port), own_ports);
+    let last = [
+        format!("tcp sport {lane_port} {of_lanes}"),
+        "masquerade".to_owned(),
+    ];
+    moved.chain(kept).chain(last).collect()
 }
 
 /// The action that gives a packet a source port outside of `range`, if there is one.
@@ -54,12 +59,13 @@ mod tests {
     #[test]
     fn no_rule_chooses_a_port_of_the_agent() {
         assert_eq!(
-            rules(&BTreeSet::from([4789, 7946])),
+            rules(&BTreeSet::from([4789, 7946]), 7946),
             [
                 "udp sport { 4789, 7946 } masquerade to :7947-65535",
                 "udp sport 1024-4788 masquerade to :1024-4788",
                 "udp sport 4790-7945 masquerade to :4790-7945",
                 "udp sport 7947-65535 masquerade to :7947-65535",
+                "tcp sport 7946 masquerade to :7947-65535",
                 "masquerade",
             ]
         );

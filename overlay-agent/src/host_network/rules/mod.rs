@@ -65,6 +65,7 @@ pub(super) struct Rules {
     uses: Uses,
     vxlan_port: u16,
     pub(super) gossip_port: Option<u16>,
+    pub(super) lane_port: u16,
     /// The node's underlay address.
     pub(super) this: IpAddr,
     pub(super) docker: DockerRules,
@@ -78,6 +79,7 @@ impl Rules {
             uses: Uses::of(&Forwarded::default()),
             vxlan_port,
             gossip_port: None,
+            lane_port: 0,
             this: Ipv4Addr::UNSPECIFIED.into(),
             docker: DockerRules::default(),
         }
@@ -105,6 +107,7 @@ impl Rules {
             this: self.this,
             vxlan_port: self.vxlan_port,
             gossip_port: self.gossip_port,
+            lane_port: self.lane_port,
             uses: Uses::of(forwarded),
         };
         pools.iter().map(table).collect()
@@ -310,6 +313,7 @@ mod tests {
             this: [192, 0, 2, 1].into(),
             vxlan_port,
             gossip_port: None,
+            lane_port: 0,
             uses: Uses::of(&Forwarded::default()),
         }
         .chains()

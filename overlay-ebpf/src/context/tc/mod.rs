@@ -7,20 +7,21 @@ use aya_ebpf::{
         __sk_buff, BPF_CSUM_LEVEL_DEC, BPF_F_ADJ_ROOM_DECAP_L3_IPV4, BPF_F_ADJ_ROOM_DECAP_L3_IPV6,
         BPF_F_ADJ_ROOM_ENCAP_L2_ETH, BPF_F_ADJ_ROOM_ENCAP_L3_IPV4, BPF_F_ADJ_ROOM_ENCAP_L3_IPV6,
         BPF_F_ADJ_ROOM_ENCAP_L4_UDP, BPF_F_ADJ_ROOM_FIXED_GSO, BPF_F_ADJ_ROOM_NO_CSUM_RESET,
-        BPF_F_INGRESS, BPF_F_RECOMPUTE_CSUM, BPF_F_TUNINFO_IPV6, BPF_F_ZERO_CSUM_TX,
-        BPF_FIB_LKUP_RET_FRAG_NEEDED, BPF_FIB_LKUP_RET_SUCCESS, BPF_TCP_SYN_SENT, TC_ACT_SHOT,
+        BPF_F_CURRENT_NETNS, BPF_F_INGRESS, BPF_F_RECOMPUTE_CSUM, BPF_F_TUNINFO_IPV6,
+        BPF_F_ZERO_CSUM_TX, BPF_FIB_LKUP_RET_FRAG_NEEDED, BPF_FIB_LKUP_RET_SUCCESS, TC_ACT_SHOT,
         bpf_adj_room_mode::BPF_ADJ_ROOM_MAC, bpf_redir_neigh, bpf_tunnel_key,
     },
     helpers::{
         bpf_check_mtu, bpf_clone_redirect, bpf_csum_level, bpf_get_hash_recalc,
-        bpf_get_prandom_u32, bpf_redirect, bpf_redirect_neigh, bpf_redirect_peer,
-        bpf_skb_adjust_room, bpf_skb_change_head, bpf_skb_change_proto, bpf_skb_change_tail,
-        bpf_skb_change_type, bpf_skb_get_tunnel_key, bpf_skb_pull_data, bpf_skb_set_tunnel_key,
-        bpf_skb_store_bytes, bpf_skb_vlan_pop, bpf_tcp_sock,
+        bpf_get_prandom_u32, bpf_redirect, bpf_redirect_neigh, bpf_redirect_peer, bpf_sk_fullsock,
+        bpf_sk_release, bpf_skb_adjust_room, bpf_skb_change_head, bpf_skb_change_proto,
+        bpf_skb_change_tail, bpf_skb_change_type, bpf_skb_get_tunnel_key, bpf_skb_pull_data,
+        bpf_skb_set_tunnel_key, bpf_skb_store_bytes, bpf_skb_vlan_pop, bpf_skc_lookup_tcp,
+        bpf_tcp_sock,
     },
     programs::TcContext,
 };
-use overlay_common::{address::Address, encryption, peer::Peer, reason::Reason};
+use overlay_common::{address::Address, encryption, lane::Ends, peer::Peer, reason::Reason};
 use overlay_ebpf::{
     arrival::admission::ETHERNET,
     decision::path_mtu,
@@ -157,26 +158,60 @@ impl Skb {
         self.get().priority
     }
 
-    /// The retransmission timeouts in a row of the TCP socket that has sent the packet, once it has waited for about a second; else 0.
-    /// On a LAN, the first timeout of a SYN takes 1 s, and the first two of other segments take 0.6 s.
+    /// The retransmission timeouts in a row of the socket for which the kernel's TCP has made the packet. `None` for other packets.
     #[inline(always)]
-    pub(crate) fn timeouts(&self) -> u32 {
+    pub(crate) fn timeouts(&self) -> Option<u32> {
+        const SOCK_STREAM: u32 = 1;
         // SAFETY: the kernel sets the pointer, and checks each use of it.
         let socket = unsafe { (&raw const self.get().__bindgen_anon_2.sk).read_volatile() };
         if socket.is_null() {
-            return 0;
+            return None;
         }
         // SAFETY: the packet keeps its socket alive.
-        let tcp = unsafe { bpf_tcp_sock(socket) };
+        let full = unsafe { bpf_sk_fullsock(socket) };
         // SAFETY: the same.
-        let Some(tcp) = (unsafe { tcp.as_ref() }) else {
-            return 0;
+        let kind = unsafe { full.as_ref() }?.type_;
+        // SAFETY: the same. A raw socket for TCP passes this test, too.
+        let tcp = unsafe { bpf_tcp_sock(full) };
+        // SAFETY: the same.
+        let tcp = unsafe { tcp.as_ref() }.filter(|_| kind == SOCK_STREAM)?;
+        Some(tcp.icsk_retransmits)
+    }
+
+    /// Whether a TCP socket of the host would get the replies to packets with these ends.
+    #[inline(never)]
+    pub(crate) fn has_tcp_socket(&self, ends: &Ends) -> bool {
+        let ports = ends.ports.rotate_left(16).to_be();
+        // `bpf_sock_tuple`: source address, destination address and ports.
+        let mut tuple = [0_u64; 5];
+        let length = if config::local_ipv6().is_unspecified() {
+            let word = |address: &Address| u64::from(u32::from_ne_bytes(address.last_four()));
+            tuple[0] = word(&ends.destination) | word(&ends.source) << 32;
+            tuple[1] = ports.into();
+            12
+        } else {
+            [tuple[0], tuple[1]] = ends.destination.words;
+            [tuple[2], tuple[3]] = ends.source.words;
+            tuple[4] = ports.into();
+            36
         };
-        match tcp.icsk_retransmits {
-            // SAFETY: the same.
-            1 if unsafe { (*socket).state } != BPF_TCP_SYN_SENT => 0,
-            timeouts => timeouts,
+        let namespace = i64::from(BPF_F_CURRENT_NETNS).cast_unsigned();
+        // SAFETY: the context is valid, and the tuple has the length that is passed.
+        let socket = unsafe {
+            bpf_skc_lookup_tcp(
+                self.0.cast(),
+                tuple.as_mut_ptr().cast(),
+                length,
+                namespace,
+                0,
+            )
+        };
+        if socket.is_null() {
+            return false;
         }
+        // SAFETY: it is released once, and not used afterwards.
+        unsafe { bpf_sk_release(socket.cast()) };
+        true
     }
 
     /// Payload bytes of each segment of a GSO packet, or 0.
@@ -321,6 +356,13 @@ impl Skb {
         unsafe { bpf_clone_redirect(self.0, ifindex, 0).cast_unsigned() as u32 }
     }
 
+    /// Lets a device receive a copy of the packet, after this program has ended. If that fails, the copy is lost.
+    #[inline(always)]
+    pub(crate) fn receive_copy(&mut self, ifindex: u32) {
+        // SAFETY: the context is valid; no reference into the packet is alive.
+        unsafe { bpf_clone_redirect(self.0, ifindex, u64::from(BPF_F_INGRESS)) };
+    }
+
     /// Makes the first `length` bytes readable, or all if there are fewer. A GSO packet of whole packets
     /// (`GSO_BY_FRAGS`) stays as it is: its headers are readable, and a pull would add data of the first part.
     #[inline(always)]
@@ -439,8 +481,14 @@ impl Skb {
             (Headroom::V4, false) => ETHERTYPE_IPV4,
             (Headroom::V6, true) => ETHERTYPE_IPV6,
         };
+        self.change_protocol(outer.get())
+    }
+
+    /// Makes an IP header as long as one of the other family, which has this `EtherType`.
+    #[inline(always)]
+    pub(crate) fn change_protocol(&mut self, ethertype: u16) -> Result<(), Reason> {
         // SAFETY: the context is valid; no reference into the packet is alive.
-        let result = unsafe { bpf_skb_change_proto(self.0, outer.get().to_be(), 0) };
+        let result = unsafe { bpf_skb_change_proto(self.0, ethertype.to_be(), 0) };
         (result == 0).then_some(()).ok_or(Reason::Torn)
     }
 

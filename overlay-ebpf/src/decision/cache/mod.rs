@@ -292,8 +292,6 @@ pub fn is_replayable(verdict: &Verdict) -> bool {
     const WALKS: u64 = bit(Walk::Local)
         | bit(Walk::Encapsulated)
         | bit(Walk::Decapsulated)
-        | bit(Walk::DirectSent)
-        | bit(Walk::DirectReceived)
         | bit(Walk::Decrypted)
         | bit(Walk::Balanced)
         | bit(Walk::BalancedReply)

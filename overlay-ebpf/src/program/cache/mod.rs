@@ -10,15 +10,12 @@ use overlay_ebpf::{
         cache::{self, Generation, Hints, ParsedHeaders, Scope},
         verdict::{Delivery, Verdict},
     },
-    packet::{
-        header::{PROTOCOL_TCP, PROTOCOL_UDP},
-        transport::Transport,
-    },
+    packet::{header::PROTOCOL_UDP, transport::Transport},
 };
 
 use self::replay::Replay;
 pub(super) use self::replay::is_replayed;
-use super::{TcFrame, conntrack::cached::Connection, forward::direct, mesh::host};
+use super::{TcFrame, conntrack::cached::Connection, lane, mesh::host};
 use crate::map::{
     self,
     cache::Index,
@@ -62,10 +59,10 @@ pub(super) enum PacketClass {
     Vxlan,
 }
 
-/// Only the full path reports a stalled connection to [`direct`] routing. Not inlined, because the hook has no stack to spare.
+/// Not inlined, because the hook has no stack to spare.
 #[inline(never)]
 fn is_special(frame: &TcFrame) -> bool {
-    frame.0.has_mark_or_vlan() || frame.0.timeouts() != 0
+    frame.0.has_mark_or_vlan() || lane::send::is_watched(frame)
 }
 
 #[inline(always)]
@@ -77,9 +74,11 @@ pub(super) fn classify_at_container(frame: &TcFrame) -> PacketClass {
     }
 }
 
-/// Every packet that the host receives passes here, so this does no lookup in a hash table.
-#[inline(always)]
+/// Every packet that the host receives passes here, so this does no lookup in a hash table. Not inlined, because the verifier would
+/// check the full path once more.
+#[inline(never)]
 pub(super) fn classify_at_underlay(frame: &TcFrame) -> PacketClass {
+    barrier();
     if frame.0.has_mark_or_vlan() {
         // The mark of a decrypted packet names a peer, which is a part of the cache's key.
         return if frame.0.is_decrypted() && !frame.0.is_for_another_host() {
@@ -98,9 +97,10 @@ pub(super) fn classify_at_underlay(frame: &TcFrame) -> PacketClass {
     let class = cache::peek_ports(frame, |source, protocol, ports| {
         if protocol == PROTOCOL_UDP && ports.destination.get() == config::port() {
             PacketClass::Vxlan
-        } else if protocol == PROTOCOL_TCP && direct::subnet_of(frame).is_some()
-            || map::service::may_be_published(ports.destination.to_bytes())
-                && !host::forwards_all(frame.0.ifindex(), &source)
+        } else if lane::receive::has_port(protocol, ports) {
+            PacketClass::Uncacheable
+        } else if map::service::may_be_published(ports.destination.to_bytes())
+            && !host::forwards_all(frame.0.ifindex(), &source)
         {
             PacketClass::Plain
         } else {

@@ -17,7 +17,7 @@ use overlay_ebpf::{
     packet::header::{Ethernet, PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP, Tcp},
 };
 
-use super::{direct, offload, stamp};
+use super::{offload, stamp};
 use crate::{
     context::{self, Headroom},
     map::{self, config, scratch, state::barrier},
@@ -44,6 +44,7 @@ impl Tunnel {
 /// A packet for another node. It is kept in a slot, so that the stage which has chosen the node has returned its stack.
 // In another order, LLVM copies the packet through misaligned stack.
 #[repr(C)]
+#[derive(Clone, Copy)]
 pub(in crate::program) struct Outgoing {
     pub(in crate::program) packet: Packet,
     /// The inner Ethernet destination, as a [`mac_number`].
@@ -84,11 +85,6 @@ pub(in crate::program) fn to_peer<const IS_FROM_CONTAINER: bool>(
         Walk::Device
     } else if peer.encap == ENCAP_DEVICE {
         Walk::Device
-    } else if IS_FROM_CONTAINER
-        && packet.protocol == PROTOCOL_TCP
-        && direct::send(frame, outgoing, peer, hints, verdict)
-    {
-        return Ok(());
     } else if IS_FROM_CONTAINER
         && peer.encap == ENCAP_GSO_BY_DEVICE
         && offload::prepare(frame, outgoing, peer, hints)

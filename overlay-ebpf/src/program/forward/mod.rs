@@ -2,7 +2,6 @@
 
 pub(super) mod deliver;
 pub(super) mod detour;
-pub(super) mod direct;
 pub(super) mod encapsulate;
 pub(super) mod group;
 pub(super) mod neighbour;

@@ -109,7 +109,7 @@ fn source(frame: &TcFrame, vni: u32) -> Option<EndpointKey> {
 
 /// Replaces the Ethernet source, unless `mac` is 0.
 #[inline(never)]
-pub(super) fn set_sender(frame: &mut TcFrame, mac: u64) -> Result<(), Reason> {
+pub(in crate::program) fn set_sender(frame: &mut TcFrame, mac: u64) -> Result<(), Reason> {
     if mac == 0 {
         return Ok(());
     }

@@ -38,13 +38,13 @@ use crate::{
         cache::{self, Miss},
         forward::{
             deliver,
-            encapsulate::{self, Outgoing, Tunnel},
+            encapsulate::{Outgoing, Tunnel},
             group::{self, Fanout},
             neighbour,
             next_hop::{self, Holder, Station},
             outside, sources, stamp,
         },
-        mesh,
+        lane, mesh,
         nat::{self, Frontend},
         origin::Sender,
         outlined::{outlined, outlined_into},
@@ -76,6 +76,7 @@ struct FullPath {
     policy: policy::Slots,
     sources: Slot<Sources>,
     fanout: Slot<Fanout>,
+    lane: Slot<lane::Work>,
 }
 
 /// What is left to do after the lookup of the destination in the network's endpoints and routes.
@@ -170,41 +171,59 @@ fn full_path(
     let step = slots.step.set(Step::Outside);
     classify(frame, interface, sender, step)?;
 
-    let group = match step {
+    // The verifier checks the way to a peer once, because both steps that lead there use one slot.
+    let outgoing = match step {
+        Step::Service(_) | Step::Outside => {
+            let slots = (&mut slots.parsed, &mut slots.nat);
+            with_nat(frame, interface, sender, step, slots, hints, verdict)?
+        }
+        Step::Remote(found) => {
+            let outgoing = slots.nat.outgoing.set(*found);
+            stamp::outgoing(frame, outgoing, sender, 0);
+            Some(&*outgoing)
+        }
         Step::Done(decided) => {
             copy(decided, verdict);
-            return Ok(());
+            None
         }
         Step::ToClient(decided) => {
             copy(decided, verdict);
             let slots = (&mut slots.parsed, &mut slots.nat);
             return service::reply::to_client(frame, sender.vni, slots, hints, verdict);
         }
-        Step::Service(_) | Step::Outside => {
-            let slots = (&mut slots.parsed, &mut slots.nat);
-            return with_nat(frame, interface, sender, step, slots, hints, verdict);
-        }
-        Step::Remote(outgoing) => {
-            stamp::outgoing(frame, outgoing, sender, 0);
-            return encapsulate::to_peer::<true>(frame, outgoing, hints, verdict);
-        }
         Step::RemoteNextHop(peer) => {
             return outlined_into(verdict, || next_hop::packet_to_node(frame, sender, *peer));
         }
         Step::Advertisement => return outlined_into(verdict, || to_asker(frame, sender)),
-        Step::Solicitation(target) => {
-            let mac = neighbour::mac_of(sender.vni, target);
-            if mac != 0 {
-                let walk = respond::neighbour::<0>(frame, target, mac_bytes(mac))?;
-                *verdict = respond::back(frame, walk);
-                return Ok(());
-            }
-            *target = GROUP_UNCHECKED;
-            target
+        Step::Solicitation(_) | Step::Group(_) => {
+            return to_group(frame, sender, step, &mut slots.fanout, verdict);
         }
-        Step::Group(address) => address,
     };
-    let fanout = slots.fanout.set(Fanout::new(sender.vni, *group));
+    outgoing.map_or(Ok(()), |outgoing| {
+        lane::send::to_peer(frame, outgoing, &mut slots.lane, hints, verdict)
+    })
+}
+
+/// Sends a frame to the listeners of a group. A solicitation is answered instead if its target is known.
+#[inline(always)]
+fn to_group(
+    frame: &mut TcFrame,
+    sender: &Sender,
+    step: &Step,
+    slot: &mut Slot<Fanout>,
+    verdict: &mut Verdict,
+) -> Result<(), Reason> {
+    let fanout = slot.set(Fanout::new(sender.vni, GROUP_UNCHECKED));
+    if let Step::Solicitation(target) = step {
+        let mac = neighbour::mac_of(sender.vni, target);
+        if mac != 0 {
+            let walk = respond::neighbour::<0>(frame, target, mac_bytes(mac))?;
+            *verdict = respond::back(frame, walk);
+            return Ok(());
+        }
+    } else if let Step::Group(address) = step {
+        *fanout = Fanout::new(sender.vni, *address);
+    }
     outlined_into(verdict, || group::from_container(frame, fanout, sender))
 }
 
@@ -417,15 +436,15 @@ fn to_asker(frame: &mut TcFrame, sender: &Sender) -> Result<Verdict, Reason> {
 
 /// Sends a packet to a virtual IP, a reply to the client of a published port, or the container's own packet to the outside.
 #[inline(always)]
-fn with_nat(
+fn with_nat<'a>(
     frame: &mut TcFrame,
     interface: &Interface,
     sender: &Sender,
     step: &Step,
-    (parsed, nat): (&mut Slot<Parsed>, &mut nat::Slots),
+    (parsed, nat): (&mut Slot<Parsed>, &'a mut nat::Slots),
     hints: &mut Hints,
     verdict: &mut Verdict,
-) -> Result<(), Reason> {
+) -> Result<Option<&'a Outgoing>, Reason> {
     let parsed = parse::packet(frame, sender.vni, parsed);
     barrier();
     if let Step::Service(frontend) = step {
@@ -441,8 +460,8 @@ fn with_nat(
         return service::to_task(frame, &request, nat, hints, verdict);
     }
     let parsed = parsed?;
-    if mesh::reply::send(frame, sender, parsed, nat, hints, verdict)? {
-        return Ok(());
+    if !mesh::reply::send(frame, sender, parsed, nat, hints, verdict)? {
+        outlined_into(verdict, || outside::send(frame, interface, parsed, hints))?;
     }
-    outlined_into(verdict, || outside::send(frame, interface, parsed, hints))
+    Ok(None)
 }

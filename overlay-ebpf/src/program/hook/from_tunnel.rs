@@ -25,6 +25,7 @@ use crate::{
     program::{
         TcFrame,
         forward::{deliver, group, next_hop, sources, stamp},
+        lane,
         origin::Origin,
         receive::{self, Received, Step},
     },
@@ -38,6 +39,7 @@ const HEADERS_V6: u32 = 78;
 #[derive(Default)]
 pub(crate) struct Slots {
     receive: receive::Slots,
+    lane: Slot<lane::Work>,
     /// Nothing reads them: this hook has no flow cache.
     hints: Slot<Hints>,
     verdict: Slot<Verdict>,
@@ -46,7 +48,11 @@ pub(crate) struct Slots {
 #[inline(always)]
 pub(crate) fn decide(frame: &mut TcFrame, slots: &mut Slots) -> Result<Verdict, Reason> {
     let (hints, verdict) = (slots.hints.zeroed(), slots.verdict.set(Verdict::PASS));
-    receive::decide::<false>(frame, &mut slots.receive, hints, verdict, classify)?;
+    if lane::control::is_due(frame) {
+        lane::control::run(frame, &mut slots.lane, verdict)?;
+    } else {
+        receive::decide::<false>(frame, &mut slots.receive, hints, verdict, classify)?;
+    }
     barrier();
     Ok(*verdict)
 }

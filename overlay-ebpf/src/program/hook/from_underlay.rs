@@ -19,11 +19,12 @@ use overlay_ebpf::{
 
 use crate::{
     context::Headroom,
-    map::{self, config, scratch},
+    map::{self, config, scratch, state::Slot},
     program::{
         TcFrame,
         cache::{self, PacketClass},
         forward::{deliver, detour, next_hop, oversize, stamp},
+        lane::{self, receive::Taken},
         mesh,
         receive::{self, Received, Step},
     },
@@ -37,6 +38,8 @@ const INNER_IPV6: u32 = 78;
 pub(crate) struct Slots {
     cache: cache::Slots,
     receive: receive::Slots,
+    lane: Slot<lane::Work>,
+    taken: Slot<Taken>,
 }
 
 #[inline(always)]
@@ -50,20 +53,29 @@ pub(crate) fn decide(
         oversize::prepare_for_host(frame)?;
         return Ok(Verdict::PASS);
     }
-    let receive = &mut slots.receive;
+    let (receive, taken) = (&mut slots.receive, slots.taken.zeroed());
+    if class == PacketClass::Uncacheable && lane::receive::take(frame, &mut slots.lane, taken)? {
+        return Ok(Verdict::receive(config::tunnel_ifindex()));
+    }
+    map::state::barrier();
     cache::lookup_or_decide(
         frame,
         class,
         &mut slots.cache,
         index,
         |frame, _, hints, verdict| {
-            receive::decide::<true>(frame, receive, hints, verdict, classify)
+            receive::decide::<true>(frame, receive, hints, verdict, |frame, received| {
+                classify(frame, taken, received)
+            })
         },
     )
 }
 
 #[inline(always)]
-fn classify(frame: &mut TcFrame, mut received: Received<'_>) -> Result<(), Reason> {
+fn classify(frame: &mut TcFrame, taken: &Taken, mut received: Received<'_>) -> Result<(), Reason> {
+    if taken.is_set() {
+        return taken.classify(received.origin, received.step);
+    }
     if let Some(verdict) = oversize::receive(frame) {
         *received.step = Step::Done(verdict);
         return Ok(());
@@ -175,10 +187,8 @@ fn decapsulate<const AT: usize>(
     let endpoint = map::endpoint::get(&key);
     let is_addressed =
         is_stamped(mac) || endpoint.is_some_and(|endpoint| mac == mac_number(&endpoint.mac));
-    // Only `from_tunnel` serves next hops.
     if !is_addressed
-        && (received.origin.protection == Protection::Encrypted
-            || next_hop::may_be_local(header.vni, mac))
+        && (received.origin.protection == Protection::Encrypted || is_for_tunnel(header.vni, mac))
     {
         return Ok(());
     }
@@ -194,6 +204,12 @@ fn decapsulate<const AT: usize>(
         detour::begin::<AT>(frame);
     }
     Ok(())
+}
+
+/// Only `from_tunnel` serves next hops, and takes the offers of lanes.
+#[inline(never)]
+fn is_for_tunnel(vni: u32, mac: u64) -> bool {
+    lane::control::is_offer(vni, mac) || next_hop::may_be_local(vni, mac)
 }
 
 /// Decapsulates a packet of the ingress network.

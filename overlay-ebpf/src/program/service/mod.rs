@@ -63,15 +63,15 @@ pub(super) struct Request<'a> {
     pub(super) frontend: &'a Frontend,
 }
 
-/// Sends the packet to a task, or refuses it.
+/// Sends the packet to a task, or refuses it. If the task is on another node, returns what is left to send there.
 #[inline(always)]
-pub(super) fn to_task(
+pub(super) fn to_task<'a>(
     frame: &mut TcFrame,
     request: &Request<'_>,
-    slots: &mut nat::Slots,
+    slots: &'a mut nat::Slots,
     hints: &mut Hints,
     verdict: &mut Verdict,
-) -> Result<(), Reason> {
+) -> Result<Option<&'a Outgoing>, Reason> {
     let Request {
         interface,
         sender,
@@ -79,7 +79,8 @@ pub(super) fn to_task(
         frontend,
     } = *request;
     if outlined(false, || needs_reassembly(frame, parsed))? {
-        return outlined_into(verdict, || outside::reassemble(frame, interface, parsed));
+        return outlined_into(verdict, || outside::reassemble(frame, interface, parsed))
+            .map(|()| None);
     }
     let translation = slots.translation.zeroed();
     translation.protection = sender.protection;
@@ -104,17 +105,17 @@ pub(super) fn to_task(
             // The mark exempts the response from the container's rules.
             frame.0.set_mark(MARK_REFUSAL);
             *verdict = respond::back(frame, walk);
-            return Ok(());
+            return Ok(None);
         }
         fragments::track_request(parsed);
         nat::translate(frame, parsed, &translation.reverse_key)?;
     }
     if translation.peer == 0 {
-        return outlined_into(verdict, || to_local_task(frame, translation));
+        return outlined_into(verdict, || to_local_task(frame, translation)).map(|()| None);
     }
     let outgoing = to_remote_task(parsed, translation, &mut slots.outgoing);
     stamp::outgoing(frame, outgoing, sender, translation.backend);
-    encapsulate::to_peer::<true>(frame, outgoing, hints, verdict)
+    Ok(Some(outgoing))
 }
 
 #[inline(always)]

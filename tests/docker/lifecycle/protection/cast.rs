@@ -32,7 +32,7 @@ pub(super) enum Net {
 impl Net {
     /// Those of our driver, with their options.
     pub(super) const OURS: [(Self, &str); 4] = [
-        (Self::Plain, ""),
+        (Self::Plain, "--opt direct-routing"),
         (Self::Encrypted, "--opt encrypted"),
         (Self::Internal, "--internal"),
         (Self::Fenced, "--opt allow-from=none --opt allow-to=none"),

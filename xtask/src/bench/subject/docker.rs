@@ -9,8 +9,8 @@ use overlay_tests::{
         Booted,
         docker::{IMAGE, INSTALL_PACKAGE, ImageStore, files},
     },
-    direct_routing::DIRECT,
     interrupt,
+    lanes::DIRECT,
     traffic::{PingCount, ping},
     underlay::{Offloads, Shape},
 };

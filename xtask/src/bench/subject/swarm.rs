@@ -3,7 +3,7 @@
 use anyhow::Result;
 use overlay_tests::{
     Binaries, Container, Service, Session, Swarm, Wiring,
-    direct_routing::{DIRECT, await_reason},
+    lanes::{DIRECT, await_reason},
 };
 
 use super::Route;

@@ -75,9 +75,12 @@ pub struct Status {
     pub maps: Vec<MapUse>,
     /// Those who have most entries in the table of connections (the map `FLOW`), as counted some seconds ago.
     pub flow_owners: Vec<FlowOwner>,
-    /// For networks with the option `direct-routing`: the path to each node that has endpoints there.
+    /// For networks with the option `direct-routing`: the path to each node that has addresses there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub direct_routing: Vec<PeerPath>,
+    /// The nodes with which this one has had lanes, or has offered them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lanes: Vec<PeerLanes>,
     pub audit: AuditSummary,
     /// What this kernel lacks.
     pub missing_features: Vec<MissingFeature>,
@@ -110,9 +113,27 @@ pub struct PeerPath {
     pub node: String,
     pub network: String,
     pub subnet: String,
-    /// Whether they travel without a tunnel.
+    /// Whether busy connections get lanes.
     pub direct: bool,
     pub reason: String,
+}
+
+/// The lanes to another node. They are counted since the eBPF maps were made.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PeerLanes {
+    pub node: String,
+    /// Those that are open now.
+    pub open: u64,
+    pub opened: u64,
+    /// Those that have lost data of a connection which then went on in the tunnel.
+    pub stalls: u64,
+    /// What is left of a pause after stalls, seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_s: Option<u64>,
+    /// Why no further lanes open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<String>,
 }
 
 /// Something that should be so and is not.

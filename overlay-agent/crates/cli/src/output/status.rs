@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use overlay_api::types::{
     AuditSummary, Balancing, ClusterStatus, EncryptionStatus, GossipStatus, ManagerInfo, MapUse,
-    MissingFeature, Mode, NamesStatus, PeerPath, Status,
+    MissingFeature, Mode, NamesStatus, PeerLanes, PeerPath, Status,
 };
 use overlay_model::count;
 
@@ -25,6 +25,7 @@ pub(crate) fn status(status: &Status) -> String {
         text.push_str(&cluster(status));
     }
     text.push_str(&peer_paths(&status.direct_routing, usize::MAX));
+    text.push_str(&lanes(&status.lanes, usize::MAX));
     if !status.maps.is_empty() {
         text.push('\n');
         text.push_str(&maps(&status.maps));
@@ -59,24 +60,52 @@ pub(crate) fn short_status(status: &Status) -> String {
         text.push_str(&roles(status));
     }
     text.push_str(&peer_paths(&status.direct_routing, SHORT_TABLE));
+    text.push_str(&lanes(&status.lanes, SHORT_TABLE));
     text + "\nRun `overlay status --all` for counters and eBPF maps.\n"
 }
 
 /// A table of at most `limit` paths, those in the tunnel first.
 fn peer_paths(paths: &[PeerPath], limit: usize) -> String {
-    if paths.is_empty() {
-        return String::new();
-    }
     let mut sorted = Vec::from_iter(paths);
     sorted.sort_by_key(|it| (it.direct, &it.node));
-    let rows = sorted.iter().take(limit).map(|it| {
+    let rows = sorted.iter().map(|it| {
         let path = if it.direct { "direct" } else { "vxlan" };
         [&it.node, &it.network, &it.subnet, path, &it.reason]
             .map(str::to_owned)
             .into()
     });
-    let table = table(["PEER", "NETWORK", "SUBNET", "PATH", "REASON"], rows);
-    match paths.len().saturating_sub(limit) {
+    first_rows(["PEER", "NETWORK", "SUBNET", "PATH", "REASON"], rows, limit)
+}
+
+/// The same of the peers with lanes.
+fn lanes(peers: &[PeerLanes], limit: usize) -> String {
+    let mut sorted = Vec::from_iter(peers);
+    sorted.sort_by_key(|it| (it.obstacle.is_none(), &it.node));
+    let rows = sorted.iter().map(|it| {
+        let state = match (it.pause_s, &it.obstacle) {
+            (Some(left), _) => format!("paused for {}", quantity::duration(left)),
+            (None, Some(obstacle)) => obstacle.clone(),
+            (None, None) => "in use".to_owned(),
+        };
+        let [open, opened, stalls] = [it.open, it.opened, it.stalls].map(|it| it.to_string());
+        vec![it.node.clone(), open, opened, stalls, state]
+    });
+    first_rows(
+        ["LANES TO", "OPEN", "OPENED", "STALLS", "STATE"],
+        rows,
+        limit,
+    )
+}
+
+fn first_rows(
+    header: [&str; 5],
+    rows: impl ExactSizeIterator<Item = Vec<String>>,
+    limit: usize,
+) -> String {
+    let count = rows.len();
+    let table = table(header, rows.take(limit));
+    match count.saturating_sub(limit) {
+        _ if count == 0 => String::new(),
         0 => format!("\n{table}"),
         more => format!("\n{table}and {more} more\n"),
     }

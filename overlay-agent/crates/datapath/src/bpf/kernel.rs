@@ -128,6 +128,7 @@ impl KernelDatapath {
     ) -> Result<Self, Error> {
         let earlier_flows = takeover::earlier_flows(&pins)?;
         let programs = Programs::load(&pins, &config, earlier_flows.as_ref())?;
+        takeover::end_direct_routing(&pins)?;
         let earlier = pins.earlier()?;
         let inspector = KernelInspector::open(&pins, mode, traffic)?;
         let mut endpoints = BTreeMap::new();

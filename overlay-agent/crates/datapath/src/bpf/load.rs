@@ -32,6 +32,7 @@ pub struct DatapathConfig {
     pub address: std::net::IpAddr,
     pub tunnel_ifindex: u32,
     pub port: u16,
+    pub lane_port: u16,
     /// First and last outer source port.
     pub source_ports: (u16, u16),
     /// One of this many drops of a reason becomes an event; 0: none.
@@ -83,6 +84,8 @@ impl DatapathConfig {
             shards,
             shard_length,
             flow_batch: quota::batch(self.limits.flows, processors::present()),
+            lane_port: self.lane_port,
+            _reserved: [0; 3],
         }
     }
 }

@@ -9,7 +9,6 @@ mod cache;
 mod codec;
 mod counters;
 mod deadline;
-mod direct_routing;
 mod epochs;
 mod error;
 mod events;
@@ -17,6 +16,7 @@ mod features;
 mod flow_log;
 mod flows;
 mod kernel;
+mod lanes;
 mod load;
 mod maps;
 mod object;
@@ -35,13 +35,13 @@ mod uninstall;
 pub use cache::clear_cache;
 pub use counters::{Counters, MapUse, Total, map_uses};
 pub use deadline::renew_deadline;
-pub use direct_routing::{DirectRoute, DirectRoutes};
 pub use error::Error;
 pub use events::{DnsWantedEvents, DropEvent, DropEvents, MembershipEvents};
 pub use features::{AttachMode, Features, Missing, SocketHooks};
 pub use flow_log::{LoggedEnd, LoggedFlow, forget_logged_flows, logged_flows};
 pub use flows::{ClientFlow, ContainerSocket, Flows, HostConnection, Opener, Sweep, Sweeper};
 pub use kernel::{KernelDatapath, KernelInspector};
+pub use lanes::{AbandonedLane, LaneHistory, Lanes, lane_histories, lanes};
 pub use load::{DatapathConfig, program_name};
 pub use maps::map_name;
 pub use overlay_common::{
@@ -51,6 +51,7 @@ pub use overlay_common::{
         FIREWALL_ALIAS, FRONT_IPV4, FRONT_IPV6, SNAT_IPV4, SNAT_IPV6,
         quota::QuotaHolder as FlowOwner,
     },
+    lane::{FIRST_PORT as FIRST_LANE_PORT, PORTS as LANE_PORTS},
     marks,
     node::{gateway_address, mesh_source},
     policy::Judgement,

@@ -252,7 +252,7 @@ pub fn is_outdated(run_dir: &Path) -> Result<bool, Error> {
     let mut finished = generations(&run_dir.join(MOUNT))?;
     finished.retain(|pins| pins.fingerprint().is_some());
     let has = |name| finished.iter().any(|pins| pins.map(name).exists());
-    Ok(has(map::ENDPOINT) && !has(map::REPLY_PATH) && !has(map::DIRECT_STALL))
+    Ok(has(map::ENDPOINT) && !has(map::REPLY_PATH) && !has("DIRECT_STALL"))
 }
 
 /// Removes every pin of an agent, which detaches its programs where links hold them, and unmounts

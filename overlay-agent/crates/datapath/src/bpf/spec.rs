@@ -5,19 +5,18 @@
 
 use std::{ffi::OsStr, mem::size_of};
 
-use aya::maps::{LpmTrie, MapData, MapInfo, MapType};
+use aya::maps::{MapInfo, MapType};
 use overlay_common::{
     abi::{self, map},
     cache::PORT_WORDS,
     deadline::DEADLINES,
-    direct_routing::{Path, PathKey, Subnet},
     flow::{
         Flow, FlowKey, Fragment, FragmentKey,
         quota::{self, COUNTERS, Pending, Queued},
     },
+    lane::{History, LANES, Lane, PEERS, Watch},
     policy::{EPOCHS, LogEntry, LogKey},
     reason::REASON_CAPACITY,
-    route::BlockKey,
     service::SLOTS,
     socket::{
         OriginalDestination, OriginalDestinationKey, SocketDestination, SocketDestinationKey,
@@ -252,14 +251,15 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::lru::<LogKey, LogEntry>(map::FLOW_LOG, 16_384),
         MapSpec::new::<u32, u32>(map::TRIAL, MapType::PerCpuArray).declared(1),
         table_spec(Table::BridgePort).sized(endpoints),
-        MapSpec::of::<LpmTrie<MapData, BlockKey, Subnet>>(map::DIRECT_SUBNET),
-        MapSpec::new::<PathKey, Path>(map::DIRECT_ROUTE, MapType::Hash),
         table_spec(Table::ReplyPath).sized(endpoints.saturating_mul(2)),
-        MapSpec::new::<(), ()>(map::DIRECT_STALL, MapType::RingBuf),
         table_spec(Table::Holder).sized(addresses),
         MapSpec::new::<u32, u64>(map::DEADLINE, MapType::Array).declared(DEADLINES),
         table_spec(Table::LocalTask).sized(backends),
         table_spec(Table::BackendStamp).sized(backends),
+        MapSpec::new::<u32, Lane>(map::LANE, MapType::Array).declared(LANES),
+        MapSpec::new::<u32, u32>(map::LANE_INDEX, MapType::Array),
+        MapSpec::new::<u32, History>(map::LANE_PEER, MapType::Array).declared(PEERS),
+        MapSpec::new::<u32, Watch>(map::LANE_WATCH, MapType::Array),
     ]
 }
 

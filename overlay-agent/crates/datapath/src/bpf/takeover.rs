@@ -11,7 +11,7 @@
 //! [`earlier_flows`] finds other flow tables, the new programs use both until step 3, which copies the flows. Then they
 //! are loaded once more, without the earlier tables. That is why the layout of a flow never changes.
 
-use std::io;
+use std::{io, thread, time::Duration};
 
 use aya::maps::{MapData, MapError, MapInfo};
 use nix::libc;
@@ -88,6 +88,35 @@ pub(super) fn complete(pins: &Pins, limits: &Limits) -> Result<(), Error> {
         }
     }
     pins.drop_other_generations()
+}
+
+/// Peers with 0.7.0 send TCP to containers' addresses without a tunnel for as long as the earlier programs return their probes. This
+/// ends that, and waits for the peers, because the new programs would leave such packets to the host.
+pub(super) fn end_direct_routing(pins: &Pins) -> Result<(), Error> {
+    const SUBNETS: &str = "DIRECT_SUBNET";
+    /// In a value of that map, the number that is not 0 once the subnet is closed.
+    const CLOSED: usize = 36;
+    const LEASE: Duration = Duration::from_secs(3);
+
+    let close = |earlier: &Pins| {
+        let map = ByteMap::new(MapData::from_pin(earlier.map(SUBNETS))?)?;
+        let (mut key, mut has_any) = (map.key_after(None)?, false);
+        while let Some(present) = key {
+            if let Some(mut value) = map.get(&present)?.filter(|it| it.len() > CLOSED) {
+                (value[CLOSED], has_any) = (1, true);
+                map.put(&present, &value, Write::Any)?;
+            }
+            key = map.key_after(Some(&present))?;
+        }
+        Ok(has_any)
+    };
+    for earlier in pins.earlier()?.iter().filter(|it| it.map(SUBNETS).exists()) {
+        if close(earlier).map_err(failed("close", SUBNETS))? {
+            info!("waiting for the other nodes to end direct routing");
+            thread::sleep(LEASE);
+        }
+    }
+    Ok(())
 }
 
 fn is_flow(map: &MapSpec) -> bool {

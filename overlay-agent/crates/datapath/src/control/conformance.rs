@@ -40,6 +40,7 @@ pub(super) fn rows() -> Vec<Row> {
     let peer = |remote: &str, encap| PeerEntry {
         is_esp_in_udp: encap == Encap::Device,
         is_gso_by_device: encap == Encap::Native,
+        lacks_offload: false,
         local: ip("192.0.2.1"),
         remote: ip(remote),
         next_hop: Some(ip("192.0.2.254")),
@@ -56,6 +57,7 @@ pub(super) fn rows() -> Vec<Row> {
         gateway_ipv6: None,
         mtu,
         is_internal: mtu == 1280,
+        lanes: overlay_model::LaneUse::Always,
         is_encrypted: mtu == 1450,
     };
     let route = |peer, mac| RouteEntry {

@@ -15,7 +15,6 @@ pub mod conformance;
 mod drift;
 #[cfg(test)]
 mod fake;
-pub mod fallback;
 mod maglev;
 pub mod numbers;
 mod order;

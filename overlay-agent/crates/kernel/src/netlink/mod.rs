@@ -51,7 +51,7 @@ pub use self::{
     interfaces::Interface,
     link::{Link, LinkFlags, LinkStatistics, OperationalState},
     name::check_name,
-    neighbour::{Neighbour, NeighbourState},
+    neighbour::Neighbour,
     netns::{Namespace, with_host_files},
     route::{ListedRoute, Resolved, Route},
     sock_diag::{Conversation, SocketDiagnosis, Transport},

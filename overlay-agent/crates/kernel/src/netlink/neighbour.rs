@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 
 use netlink_packet_core::{DecodeError, NLM_F_CREATE, NLM_F_REPLACE};
-pub use netlink_packet_route::neighbour::NeighbourState;
 use netlink_packet_route::{
     AddressFamily, RouteNetlinkMessage,
-    neighbour::{NeighbourAttribute, NeighbourFlags, NeighbourHeader, NeighbourMessage},
+    neighbour::{
+        NeighbourAttribute, NeighbourFlags, NeighbourHeader, NeighbourMessage, NeighbourState,
+    },
     route::RouteType,
 };
 use overlay_model::MacAddress;
@@ -82,17 +83,6 @@ impl Socket {
             let interface = self.describe(ifindex);
             failure.during("list", format!("neighbours on {interface}"))
         })
-    }
-
-    /// Has the kernel ask for the Ethernet address, as if a packet needed it.
-    pub fn resolve_neighbour(&mut self, ifindex: u32, address: IpAddr) -> Result<(), Error> {
-        let mut message = request(ifindex, address);
-        message.header.flags = NeighbourFlags::Use;
-        self.change(RouteNetlinkMessage::NewNeighbour(message), NLM_F_CREATE)
-            .map_err(|failure| {
-                let interface = self.describe(ifindex);
-                failure.during("resolve", format!("neighbour {address} on {interface}"))
-            })
     }
 
     /// Adds a permanent entry, or makes the present one permanent: it neither expires nor needs resolution.

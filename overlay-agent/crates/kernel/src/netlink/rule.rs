@@ -63,7 +63,8 @@ impl Socket {
             Ok(input.map(|input| (input, priority, rule)))
         });
         let rules = rules.map_err(|failure| failure.during("list", "routing rules"))?;
-        let is_repeated = |rule: &RuleMessage| rules.iter().any(|it| it.0 == other && it.2 == *rule);
+        let is_repeated =
+            |rule: &RuleMessage| rules.iter().any(|it| it.0 == other && it.2 == *rule);
         let single = rules
             .iter()
             .filter(|it| it.0 == interface && !is_repeated(&it.2));

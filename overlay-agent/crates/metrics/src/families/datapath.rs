@@ -1,6 +1,6 @@
 //! Packets by path, dropped packets, and DNS queries.
 
-use overlay_api::types::{DropCount, NamesStatus, Stats, WalkCount};
+use overlay_api::types::{DropCount, NamesStatus, PeerLanes, Stats, WalkCount};
 use overlay_model::DnsCounts;
 
 use crate::family::Family;
@@ -74,6 +74,32 @@ pub(super) fn families(stats: &Stats) -> Vec<Family> {
         families.extend(dns(names));
     }
     families
+}
+
+pub(super) fn lanes(peers: &[PeerLanes]) -> [Family; 4] {
+    let sum = |value: fn(&PeerLanes) -> u64| peers.iter().map(value).sum::<u64>();
+    [
+        Family::single(
+            "overlay_lanes",
+            "Open lanes, which carry busy TCP connections without the tunnel",
+            sum(|it| it.open),
+        ),
+        Family::single(
+            "overlay_lanes_opened_total",
+            "Lanes opened to the present nodes",
+            sum(|it| it.opened),
+        ),
+        Family::single(
+            "overlay_lane_stalls_total",
+            "Lanes that lost data of a connection which then went on in the tunnel",
+            sum(|it| it.stalls),
+        ),
+        Family::single(
+            "overlay_lane_paused_nodes",
+            "Nodes to which no lanes are opened for a while, because of stalls",
+            sum(|it| it.pause_s.is_some().into()),
+        ),
+    ]
 }
 
 pub(super) fn dns_server(status: &NamesStatus) -> [Family; 2] {

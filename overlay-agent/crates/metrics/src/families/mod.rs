@@ -40,6 +40,7 @@ fn families(snapshot: &Snapshot) -> Vec<Family> {
     let mut families = agent::families(process, status);
     if let Some(plane) = plane {
         families.extend(datapath::families(&plane.stats));
+        families.extend(datapath::lanes(&status.lanes));
         families.extend(traffic::families(plane));
         families.extend(limits::families(&plane.limits));
         families.extend(gossip::ports(&plane.stats.control));

@@ -43,6 +43,7 @@ fn status() -> Status {
         blocks: 0,
         programmed_ms: 1,
         direct_routing: Vec::new(),
+        lanes: Vec::new(),
         flow_owners: vec![FlowOwner {
             name: "web in blue".to_owned(),
             entries: 2,

@@ -1,7 +1,9 @@
 //! `NETWORK`: what a node knows of a network.
 
-use overlay_common::network::{NETWORK_ENCRYPTED, NETWORK_INTERNAL, Network};
-use overlay_model::NetworkEntry;
+use overlay_common::network::{
+    NETWORK_ACCEPTS_LANES, NETWORK_ENCRYPTED, NETWORK_INTERNAL, NETWORK_WANTS_LANES, Network,
+};
+use overlay_model::{LaneUse, NetworkEntry};
 
 use super::{Codec, flag};
 
@@ -14,7 +16,9 @@ impl Codec for NetworkEntry {
             gateway_ipv6: self.gateway_ipv6.encode(),
             mtu: self.mtu,
             flags: flag(self.is_internal, NETWORK_INTERNAL)
-                | flag(self.is_encrypted, NETWORK_ENCRYPTED),
+                | flag(self.is_encrypted, NETWORK_ENCRYPTED)
+                | flag(self.lanes != LaneUse::Never, NETWORK_ACCEPTS_LANES)
+                | flag(self.lanes == LaneUse::Always, NETWORK_WANTS_LANES),
         }
     }
 
@@ -25,6 +29,11 @@ impl Codec for NetworkEntry {
             mtu: value.mtu,
             is_internal: value.flags & NETWORK_INTERNAL != 0,
             is_encrypted: value.flags & NETWORK_ENCRYPTED != 0,
+            lanes: match value.flags & (NETWORK_ACCEPTS_LANES | NETWORK_WANTS_LANES) {
+                0 => LaneUse::Never,
+                NETWORK_ACCEPTS_LANES => LaneUse::WithoutOffload,
+                _ => LaneUse::Always,
+            },
         })
     }
 }

@@ -2,7 +2,9 @@
 
 use overlay_common::{
     encryption::UDP_OVERHEAD,
-    peer::{ENCAP_DEVICE, ENCAP_GSO_BY_DEVICE, ENCAP_NATIVE, Peer, PeerDeviceKey},
+    peer::{
+        ENCAP_DEVICE, ENCAP_GSO_BY_DEVICE, ENCAP_NATIVE, ENCAP_WITHOUT_OFFLOAD, Peer, PeerDeviceKey,
+    },
 };
 use overlay_model::{Encap, PeerDevice, PeerEntry};
 
@@ -20,6 +22,7 @@ impl Codec for PeerEntry {
             mtu: self.mtu,
             encap: match self.encap {
                 Encap::Native if self.is_gso_by_device => ENCAP_GSO_BY_DEVICE,
+                Encap::Native if self.lacks_offload => ENCAP_WITHOUT_OFFLOAD,
                 Encap::Native => ENCAP_NATIVE,
                 Encap::Device => ENCAP_DEVICE,
                 Encap::Auto => 0,
@@ -37,12 +40,13 @@ impl Codec for PeerEntry {
             ifindex: value.ifindex,
             mtu: value.mtu,
             encap: match value.encap {
-                ENCAP_NATIVE | ENCAP_GSO_BY_DEVICE => Encap::Native,
+                ENCAP_NATIVE | ENCAP_GSO_BY_DEVICE | ENCAP_WITHOUT_OFFLOAD => Encap::Native,
                 ENCAP_DEVICE => Encap::Device,
                 _ => Encap::Auto,
             },
             is_esp_in_udp: value.before_esp != 0,
             is_gso_by_device: value.encap == ENCAP_GSO_BY_DEVICE,
+            lacks_offload: value.encap == ENCAP_WITHOUT_OFFLOAD,
         })
     }
 }

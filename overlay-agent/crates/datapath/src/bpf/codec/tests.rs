@@ -7,9 +7,9 @@ use std::{
 use ipnet::IpNet;
 use overlay_common::{endpoint::EndpointKey, socket::Namespace};
 use overlay_model::{
-    BackendEntry, BackendId, ClientKey, Encap, EndpointEntry, InterfaceEntry, NamespaceEntry,
-    NetworkEntry, NodeEntry, OverlayAddress, PeerEntry, PeerId, PortEntry, PortKey, PortPrefix,
-    Protocol, RangeEntry, RingSpan, RouteEntry, VipEntry, Vni,
+    BackendEntry, BackendId, ClientKey, Encap, EndpointEntry, InterfaceEntry, LaneUse,
+    NamespaceEntry, NetworkEntry, NodeEntry, OverlayAddress, PeerEntry, PeerId, PortEntry, PortKey,
+    PortPrefix, Protocol, RangeEntry, RingSpan, RouteEntry, VipEntry, Vni,
 };
 use proptest::prelude::*;
 
@@ -65,7 +65,8 @@ proptest! {
         (encap, is_gso_by_device) in prop_oneof![(Just(Encap::Native), any::<bool>()), Just((Encap::Device, false))],
         is_esp_in_udp: bool,
     ) {
-        survives(PeerEntry { local, remote, next_hop, ifindex, mtu, encap, is_esp_in_udp, is_gso_by_device })?;
+        let lacks_offload = encap == Encap::Native && !is_gso_by_device && mtu % 2 == 0;
+        survives(PeerEntry { lacks_offload, local, remote, next_hop, ifindex, mtu, encap, is_esp_in_udp, is_gso_by_device })?;
     }
 
     #[test]
@@ -80,9 +81,10 @@ proptest! {
         gateway_ipv6 in prop::option::of(address()),
         mtu: u32,
         is_internal: bool,
+        lanes in prop::sample::select(&[LaneUse::Never, LaneUse::WithoutOffload, LaneUse::Always]),
         is_encrypted: bool,
     ) {
-        survives(NetworkEntry { gateway_ipv4, gateway_ipv6, mtu, is_internal, is_encrypted })?;
+        survives(NetworkEntry { gateway_ipv4, gateway_ipv6, mtu, is_internal, lanes, is_encrypted })?;
     }
 
     #[test]

@@ -343,6 +343,7 @@ fn with_peers(tables: Tables) -> Tables {
         let entry = overlay_model::PeerEntry {
             is_esp_in_udp: false,
             is_gso_by_device: false,
+            lacks_offload: false,
             local: ip("192.0.2.100"),
             remote,
             next_hop: None,

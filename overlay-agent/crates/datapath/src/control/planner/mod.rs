@@ -4,7 +4,6 @@
 mod cluster;
 #[cfg(test)]
 mod cluster_tests;
-pub mod direct_routing;
 mod edge;
 mod former_vips;
 mod listeners;

@@ -116,6 +116,10 @@ fn peers(facts: Facts<'_>) -> BTreeMap<PeerId, PeerEntry> {
     let entry = |(id, node): (PeerId, &Node)| {
         let way = facts.underlay_routes.get(&node.address);
         let fallback_mtu = facts.own_device.map_or(USUAL_MTU, |device| device.mtu);
+        let is_native = encap(facts.encap, way) == Encap::Native;
+        let is_gso_by_device = facts.encap == Encap::Auto
+            && is_native
+            && way.is_some_and(|way| way.only_offloads_device);
         let entry = PeerEntry {
             local: facts.desired.this,
             remote: node.address,
@@ -124,9 +128,10 @@ fn peers(facts: Facts<'_>) -> BTreeMap<PeerId, PeerEntry> {
             mtu: way.map_or(fallback_mtu, |way| way.mtu),
             encap: encap(facts.encap, way),
             is_esp_in_udp: way.is_some_and(|way| way.is_esp_in_udp),
-            is_gso_by_device: facts.encap == Encap::Auto
-                && encap(facts.encap, way) == Encap::Native
-                && way.is_some_and(|way| way.only_offloads_device),
+            is_gso_by_device,
+            lacks_offload: is_native
+                && !is_gso_by_device
+                && way.is_some_and(|way| way.lacks_offload),
         };
         (id, entry)
     };
@@ -161,6 +166,7 @@ fn networks(facts: Facts<'_>) -> BTreeMap<Vni, NetworkEntry> {
             gateway_ipv6: gateways.iter().copied().find(IpAddr::is_ipv6),
             mtu: network.mtu.unwrap_or(narrowest),
             is_internal: known.internal,
+            lanes: known.lanes(),
             is_encrypted,
         };
         (network.vni, entry)

@@ -62,6 +62,7 @@ fn way(ifindex: u32, next_hop: &str, mtu: u32, is_ethernet: bool) -> UnderlayRou
     UnderlayRoute {
         is_esp_in_udp: false,
         only_offloads_device: false,
+        lacks_offload: false,
         ifindex,
         next_hop: ip(next_hop),
         mtu,

@@ -91,6 +91,7 @@ impl World {
                 let way = way.map(|(ifindex, mtu, is_ethernet)| UnderlayRoute {
                     is_esp_in_udp: ifindex % 2 == 0,
                     only_offloads_device: false,
+                    lacks_offload: false,
                     ifindex,
                     next_hop: address,
                     mtu,
