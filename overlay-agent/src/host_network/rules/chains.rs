@@ -343,7 +343,8 @@ impl Table {
         let mut last = vec![
             format!("{ip} daddr {} goto inward", self.inside(&[])),
             format!("{OWN} accept"),
-            format!("{WITHOUT_NAT} {} goto without_nat", self.outward()),
+            // An address is the cheaper test.
+            format!("{} {WITHOUT_NAT} goto without_nat", self.outward()),
             // Peers would take these packets for this node's VXLAN.
             vxlan("dport"),
             // The same holds for the replies to these, which a container on another node could send from its published port.

@@ -31,10 +31,7 @@ pub(super) fn chains(dockers: IpAddr, own: IpAddr) -> [Chain; 5] {
         ("steer", Some(hook("filter", "prerouting", LAST)), steer()),
         ("steer_own", Some(hook("route", "output", LAST)), steer()),
         ("show", Some(hook("filter", "forward", FIRST - 1)), show()),
-        (
-            "show_own",
-            Some(hook("filter", "postrouting", FIRST - 1)),
-            show(),
-        ),
+        // The kernel routes anew at the end of `steer_own`. At a later hook, this chain would also cost forwarded packets.
+        ("show_own", Some(hook("filter", "output", LAST + 1)), show()),
     ]
 }
