@@ -99,6 +99,8 @@ for network in "${networks[@]}"; do
     done
 done
 
+# Heavy loss can make lanes pause in the course of the runs.
+shares="before the runs, ebpf $(share ebpf) % and direct $(share direct) %"
 ratios=$(row ratio 'ebpf / docker' 'ebpf / host' 'docker / host' 'direct / docker')
 medians=$(row Gbit/s ebpf docker host direct)
 costs=$(row 'CPU s for a GB' ebpf docker host direct)
@@ -134,7 +136,7 @@ for case in 'one TCP stream:' 'writes of 1 MiB:--length 1M' '8 TCP streams:--len
 done
 printf '%s\n\n' "$ratios" "$medians" "$costs"
 echo "docker is Docker's driver, ebpf this one, and direct this one with the option direct-routing."
-echo "ebpf sent $(share ebpf) % of its TCP in lanes, and direct $(share direct) %; \`overlay status\` shows what keeps it from them."
+echo "TCP in lanes: $shares; after them, $(share ebpf) % and $(share direct) %. \`overlay status\` shows why not."
 echo "Ratios compare the received rates round by round: median (least-greatest)."
 echo "CPU is all processor time of both hosts, also for their other work."
 if ((is_full)); then

@@ -4,8 +4,14 @@
 use std::{env, process::Command, time::Duration};
 
 use overlay_tests::{
-    Container, Counters, Swarm, Wiring, beside_bridge::Comparison, container::Attached, interrupt,
-    process, swarm::await_reply, traffic::Exchange,
+    Container, Counters, Swarm, Wiring,
+    beside_bridge::Comparison,
+    container::Attached,
+    interrupt,
+    lanes::{BUSY, carry},
+    process,
+    swarm::await_reply,
+    traffic::{Connection, Exchange},
 };
 
 /// Longer than any step here takes on an emulated machine.
@@ -140,4 +146,26 @@ fn faulty_card_is_named_by_the_doctor_with_a_remedy_that_works() {
     host.exec("sh", &["-c", command]).expect("no offload");
 
     scene.expect_traffic("with the remedy");
+}
+
+/// These cards offload TCP, but not this driver's tunnel.
+#[test]
+fn sound_card_carries_a_stream_in_a_lane_by_default() {
+    let scene = Scene::new(1500, &NETWORKS[..1]);
+    scene.expect_traffic("at first");
+    let [(near, _), (far, eth0)] = &scene.networks[0];
+    let to = (eth0.addresses()[0], 80);
+    let listener = far.namespace().listen(to).expect("a listener");
+    let stream = near.namespace().connect(to, TIMEOUT).expect("a connection");
+    let Connection { client, server, .. } =
+        &Connection::of(stream, listener.accept().expect("a client")).expect("options");
+
+    for (from, to, walk) in [
+        (client, server, "direct-sent"),
+        (server, client, "direct-received"),
+    ] {
+        let counted = Counters::during([&scene.swarm[0]], || carry(from, to, 2 * BUSY, || ()));
+        let [counted] = counted.expect("all data");
+        assert!(counted.walk(walk) > 100, "{counted:?}");
+    }
 }

@@ -5,6 +5,7 @@
 
 mod addresses;
 mod connections;
+mod direct_routing;
 mod encrypted;
 mod jump;
 mod load;

@@ -110,7 +110,7 @@ pub(crate) struct Options {
 }
 
 /// Each subject is compared with those of these that come before it.
-const BASELINES: [Name; 11] = [
+const BASELINES: [Name; 12] = [
     Name::Host,
     Name::Routed,
     Name::Kernel,
@@ -118,6 +118,7 @@ const BASELINES: [Name; 11] = [
     Name::Bridge,
     Name::Overlay,
     Name::Docker,
+    Name::DriverTunnel,
     Name::DockerService,
     Name::DockerEncrypted,
     Name::HostEsp,
@@ -321,9 +322,11 @@ fn bring_up(
         Name::Docker | Name::DockerService | Name::DockerEncrypted => {
             Subject::docker(name, wiring, maker, None)
         }
-        Name::Driver | Name::DriverDirect | Name::DriverService | Name::DriverEncrypted => {
-            Subject::docker(name, wiring, maker, product.package.as_deref())
-        }
+        Name::Driver
+        | Name::DriverDirect
+        | Name::DriverTunnel
+        | Name::DriverService
+        | Name::DriverEncrypted => Subject::docker(name, wiring, maker, product.package.as_deref()),
         Name::HostEsp => Subject::host_esp(session, wiring),
         Name::KernelEsp => Subject::kernel_esp(session, wiring),
         Name::Encrypted => Subject::encrypted(name, "", wiring, binaries()?),

@@ -59,6 +59,8 @@ pub(super) fn build(
     }
     if name == Name::DriverDirect {
         options.push_str(" --opt direct-routing");
+    } else if name == Name::DriverTunnel {
+        options.push_str(" --opt direct-routing=false");
     }
     hosts.form_docker_swarm()?;
     hosts.sh(0, &format!("docker network create {options} {NETWORK}"))?;

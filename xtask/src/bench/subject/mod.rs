@@ -54,9 +54,11 @@ pub(crate) enum Name {
     VipDirect,
     /// Docker containers on Docker's own overlay network
     Docker,
-    /// Docker containers on a network of overlay's driver
+    /// Docker containers on a network of overlay's driver, without lanes
+    DriverTunnel,
+    /// The same with default settings
     Driver,
-    /// The same with direct routing
+    /// The same with lanes on every NIC
     DriverDirect,
     /// A service on Docker's own overlay network, by its virtual IP and its published port (with `--kernel`)
     DockerService,
@@ -93,6 +95,7 @@ impl Name {
             Self::Direct => "direct",
             Self::VipDirect => "vip-direct",
             Self::DriverDirect => "driver-direct",
+            Self::DriverTunnel => "driver-tunnel",
             Self::Rules => "rules",
             Self::ManyRules => "many-rules",
             Self::Docker => "docker",
