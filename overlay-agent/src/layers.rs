@@ -12,7 +12,7 @@ const LAYERS: &[(&[&str], &[&[&str]])] = &[
             &["api", "docker", "metrics"],
             &["explain"],
             &["doctor"],
-            &["status"],
+            &["migration", "status"],
             &["agent"],
             &["member"],
             &["upkeep"],

@@ -13,6 +13,7 @@ mod layers;
 pub mod log;
 mod member;
 mod metrics;
+mod migration;
 mod owner;
 mod problems;
 mod process;

@@ -6,6 +6,7 @@ mod capacity;
 mod docker_owned;
 mod endpoints;
 mod inspection;
+mod migration;
 mod networks;
 mod nodes;
 mod services;
@@ -22,6 +23,7 @@ impl Handler for Agent {
         let groups = [
             endpoints::routes,
             networks::routes,
+            migration::routes,
             services::routes,
             swarm::routes,
             autolock::routes,

@@ -18,6 +18,7 @@ mod interface_counters;
 pub(crate) mod joining;
 mod lanes;
 mod limits;
+mod migration;
 mod names;
 mod offload;
 mod options;
@@ -165,12 +166,16 @@ async fn this_host_at_rest(
 
 /// The checks of metrics and Docker, and the listed problems.
 async fn integrations(agent: &Agent) -> Vec<Check> {
-    let (of_engine, labels) = tokio::join!(engine::check(agent), other_drivers::checks(agent));
+    let (of_engine, labels, migrations) = tokio::join!(
+        engine::check(agent),
+        other_drivers::checks(agent),
+        migration::checks(agent)
+    );
     let is_engine_usable = of_engine.is_none();
     let mut checks = Vec::from_iter(of_engine);
     let problem = agent.metrics_problem.borrow().clone();
     checks.extend(metrics(agent.settings.metrics, problem.as_deref()));
-    checks.extend(labels);
+    checks.extend(labels.into_iter().chain(migrations));
     let mut listed = agent.problems.all();
     if agent.settings.docker.is_enabled {
         // They cannot be checked again without Docker.

@@ -104,7 +104,7 @@ impl Objects {
             checks.push(warn(
                 NAME,
                 format!("labels and network policies have no effect without a network of this driver: {}", some_of(&users)),
-                "migrate them to a new network of this driver (docs/migration.md), or remove the labels; changing `driver:` does not \
+                "move their networks to this driver with `overlay migrate`, or remove the labels; changing `driver:` does not \
                  change a network that exists",
             ));
         }
@@ -115,7 +115,7 @@ impl Objects {
                     "options of this driver have no effect on networks of other drivers: {}",
                     some_of(&networks)
                 ),
-                "create the networks again with this driver (docs/migration.md)",
+                "move the networks to this driver with `overlay migrate`",
             ));
         }
         checks

@@ -1,4 +1,4 @@
-//! Managers' requests for `doctor` and `explain` on this node. These take longer than a question may, so a manager asks until the
+//! Managers' requests for `doctor`, `explain` and `migrate` on this node. These take longer than a question may, so a manager asks until the
 //! answer is there.
 
 use std::{collections::VecDeque, future::pending, sync::Arc};

@@ -19,6 +19,7 @@ mod health;
 mod kept_rules;
 mod lifecycle;
 mod managers;
+pub(crate) mod migration;
 mod occupancy;
 pub(crate) mod paths;
 mod ping;

@@ -1,4 +1,4 @@
-//! Asks other nodes about their policies, flows, probes, health checks, findings and explanations.
+//! Asks other nodes about their policies, flows, probes, health checks, findings, explanations and containers.
 //!
 //! Questions and answers travel over the gossip, whose datagrams are small and may be lost. So an answer comes in parts,
 //! and the asking node repeats its question with the number of the first part that it lacks.
@@ -25,7 +25,14 @@ use tokio::{
 };
 use tracing::debug;
 
-use super::{Plane, deferred::Deferred, flow_log, paths::Probes, policies, task_failures};
+use super::{
+    Plane,
+    deferred::Deferred,
+    flow_log,
+    migration::{Action, Leg, Report},
+    paths::Probes,
+    policies, task_failures,
+};
 
 /// The first bytes of these messages. The encryption's begin with 1.
 const QUESTION: u8 = 17;
@@ -67,6 +74,8 @@ pub(crate) enum Question {
     Findings(u64),
     /// The same for its `explain`.
     Explanation(u64, Explain),
+    /// The same for its part of a migration.
+    Migration(u64, Action, Leg),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -119,6 +128,7 @@ pub(crate) struct Questions {
     upgraded: Mutex<BTreeSet<NodeId>>,
     pub(crate) diagnoses: Arc<Deferred<(), Vec<Check>>>,
     pub(crate) explanations: Arc<Deferred<Explain, Result<Explanation, ApiError>>>,
+    pub(crate) migrations: Arc<Deferred<(Action, Leg), Result<Report, ApiError>>>,
     pub(super) probes: Probes,
 }
 
@@ -132,6 +142,7 @@ impl Questions {
             upgraded: Mutex::default(),
             diagnoses: Deferred::new(),
             explanations: Deferred::new(),
+            migrations: Deferred::new(),
         }
     }
 
@@ -347,12 +358,19 @@ async fn written(
         Question::ReceivedProbes(numbers) => {
             serde_json::to_vec(&questions.probes.arrived(&numbers)?)
         }
-        Question::Findings(_) | Question::Explanation(..) if !is_from_manager => return None,
+        Question::Findings(_) | Question::Explanation(..) | Question::Migration(..)
+            if !is_from_manager =>
+        {
+            return None;
+        }
         Question::Findings(number) => {
             serde_json::to_vec(&questions.diagnoses.poll((from, number), ()))
         }
         Question::Explanation(number, call) => {
             serde_json::to_vec(&questions.explanations.poll((from, number), call))
+        }
+        Question::Migration(number, action, leg) => {
+            serde_json::to_vec(&questions.migrations.poll((from, number), (action, leg)))
         }
     };
     written.ok()

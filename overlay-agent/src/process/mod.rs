@@ -129,6 +129,10 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
 
     tasks.spawn("task networks", task_networks::sync(Arc::clone(&agent)));
     tasks.spawn("doctor", doctor::all_nodes::serve(Arc::clone(&agent)));
+    tasks.spawn(
+        "migration",
+        crate::migration::nodes::serve(Arc::clone(&agent)),
+    );
     tasks.spawn("explain", explain::remote::serve(Arc::clone(&agent)));
     let swarm_socket = docker_socket
         .as_ref()

@@ -21,6 +21,7 @@ mod harmless;
 mod host;
 mod manual;
 mod mesh;
+mod migration;
 mod names;
 mod protection;
 mod proxy;

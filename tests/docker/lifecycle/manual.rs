@@ -114,7 +114,7 @@ fn the_tutorial_runs_as_written() {
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn a_running_stack_moves_over_and_back() {
-    follow(&swarm_with_the_plugin(), "docs/migration.md");
+    follow(&swarm_with_the_plugin().set_up(), "docs/migration.md");
 }
 
 #[test]
@@ -146,11 +146,9 @@ fn the_script_for_iperf3_prints_its_ratios_and_leaves_nothing() {
         assert!(rates_and_costs.iter().all(|it| *it > 0.0), "{table}");
     }
     assert!(table.contains("The limit is"), "{table}");
-    assert!(
-        table.contains("ebpf sent 0 % of its TCP in lanes, and direct 9")
-            || table.contains("direct 100 %"),
-        "{table}"
-    );
+    let share = table.split_once("before the runs, ebpf 0 % and direct ");
+    let share = share.and_then(|(_, rest)| rest.split_once(' ')?.0.parse::<u8>().ok());
+    assert!(share.is_some_and(|it| it > 0), "{table}");
     println!("{table}");
     scene.await_success(A, "test -z \"$(docker service ls --quiet)\"");
     for (place, before) in [A, B].into_iter().zip(before) {

@@ -1,4 +1,4 @@
-//! Two stacks behind a proxy take the steps of docs/migration.md, there and back, under traffic. The control takes the same steps
+//! Two stacks behind a proxy move to networks with other names by two deployments, there and back, under traffic. The control takes the same steps
 //! between two networks of Docker's driver.
 
 use std::{

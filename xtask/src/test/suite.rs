@@ -187,6 +187,7 @@ impl Suite {
                     "lifecycle",
                     &[
                         "documents::",
+                        "migration::a_network_behind_traefik",
                         "proxy::",
                         "earlier_plugin::",
                         "host::",
@@ -203,6 +204,7 @@ impl Suite {
                     &[
                         "apps::",
                         "documents::",
+                        "migration::a_network_behind_traefik",
                         "proxy::",
                         "earlier_plugin::",
                         MESH,

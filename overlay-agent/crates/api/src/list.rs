@@ -21,7 +21,7 @@ macro_rules! list {
 
 list! {
     "Networks":
-        ListNetworks, NetworkCreate, GetNetwork, NetworkUpdate, NetworkRemove, NetworkPrune;
+        ListNetworks, NetworkCreate, GetNetwork, NetworkUpdate, NetworkRemove, NetworkPrune, Migration, MigrationStep;
     "Endpoints":
         ListEndpoints, ListAllEndpoints, AttachRequest, DockerAttach, NetworkConnect, EndpointUpdate, Drain, Detach;
     "Services":

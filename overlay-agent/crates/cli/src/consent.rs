@@ -4,16 +4,16 @@ use std::io::{self, BufRead, IsTerminal as _, Write};
 
 use anyhow::{Context as _, bail};
 
-/// Prompts for confirmation on the terminal.
+/// Prompts for confirmation on the terminal. `flag` is the option that skips this.
 ///
 /// # Errors
 /// The answer is not yes, or standard input is not a terminal.
-pub(super) fn ask(warning: &str) -> anyhow::Result<()> {
+pub(super) fn ask(warning: &str, flag: &str) -> anyhow::Result<()> {
     let stdin = io::stdin();
     let is_terminal = stdin.is_terminal();
     ask_at(
         is_terminal,
-        warning,
+        (warning, flag),
         &mut stdin.lock(),
         &mut io::stderr().lock(),
     )
@@ -21,13 +21,13 @@ pub(super) fn ask(warning: &str) -> anyhow::Result<()> {
 
 fn ask_at(
     is_terminal: bool,
-    warning: &str,
+    (warning, flag): (&str, &str),
     input: &mut impl BufRead,
     output: &mut impl Write,
 ) -> anyhow::Result<()> {
     if !is_terminal {
         bail!(
-            "cannot prompt for confirmation: standard input is not a terminal; use --force to continue"
+            "cannot prompt for confirmation: standard input is not a terminal; use {flag} to continue"
         );
     }
     if is_given(warning, input, output).context("could not prompt for confirmation")? {
@@ -58,9 +58,26 @@ mod tests {
     fn without_a_terminal_nobody_is_asked() {
         let mut shown = Vec::new();
 
-        let refused = ask_at(false, "This ends.", &mut &b"y\n"[..], &mut shown).unwrap_err();
-        let cancelled = ask_at(true, "This ends.", &mut &b"n\n"[..], &mut Vec::new()).unwrap_err();
-        let given = ask_at(true, "This ends.", &mut &b"y\n"[..], &mut Vec::new());
+        let refused = ask_at(
+            false,
+            ("This ends.", "--force"),
+            &mut &b"y\n"[..],
+            &mut shown,
+        )
+        .unwrap_err();
+        let cancelled = ask_at(
+            true,
+            ("This ends.", "--force"),
+            &mut &b"n\n"[..],
+            &mut Vec::new(),
+        )
+        .unwrap_err();
+        let given = ask_at(
+            true,
+            ("This ends.", "--force"),
+            &mut &b"y\n"[..],
+            &mut Vec::new(),
+        );
 
         assert!(shown.is_empty());
         assert!(refused.to_string().contains("use --force"));

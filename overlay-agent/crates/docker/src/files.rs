@@ -53,6 +53,16 @@ pub fn swarm_options(root: &Path) -> io::Result<SwarmOptions> {
     })
 }
 
+/// The address that a container has asked for on a network. The API also shows one that Docker Swarm has chosen in that place.
+pub fn fixed_address(root: &Path, container: &str, network: &str) -> io::Result<Option<IpAddr>> {
+    let file = read(root, &format!("containers/{container}/config.v2.json"))?;
+    let config: Value = serde_json::from_slice(&file)?;
+    let endpoint = &config["NetworkSettings"]["Networks"][network];
+    let address = endpoint["IPAMConfig"]["IPv4Address"].as_str();
+    let address = address.filter(|_| endpoint["IPAMOperational"] != true);
+    Ok(address.and_then(|it| it.parse().ok()))
+}
+
 /// The key with which this manager encrypts its files of Docker's store. It is in their backups, and outlasts rotations of
 /// the tokens, the CA and the unlock key. `unlock_key` is only used with autolock.
 pub fn store_key(root: &Path, unlock_key: &str) -> io::Result<Zeroizing<Vec<u8>>> {

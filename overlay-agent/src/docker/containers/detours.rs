@@ -236,7 +236,7 @@ impl Detours {
                     container.name,
                     self.networks.added().join(", ")
                 ),
-                "its rules, also those of a shared network, only cover networks of this driver; disconnect it from the others, or move them over (see docs/migration.md)",
+                "its rules, also those of a shared network, only cover networks of this driver; disconnect it from the others, or move them over with `overlay migrate`",
             )
         });
         agent

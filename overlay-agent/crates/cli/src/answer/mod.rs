@@ -4,6 +4,7 @@ mod backup;
 mod each;
 mod endpoint;
 mod flows;
+mod migrate;
 mod monitor;
 mod network;
 mod node;
@@ -100,6 +101,7 @@ pub(super) async fn answer(
     let format = format.unwrap_or(Format::Table);
     Ok(match verb {
         Verb::Setup { timeout } => setup::setup(client, timeout, &format, stdout.columns()).await?,
+        Verb::Migrate(typed) => migrate::migrate(client, typed, &format).await?,
         Verb::Run(typed) => Answer {
             code: run(client, typed.try_into()?).await?,
             ..Answer::default()

@@ -23,7 +23,7 @@ pub(super) async fn network(
     stdout: Stdout,
 ) -> anyhow::Result<Answer> {
     if let Some(warning) = verb.warning() {
-        consent::ask(warning)?;
+        consent::ask(warning, "--force")?;
     }
     match verb {
         NetworkCommand::Ls {

@@ -29,8 +29,8 @@ const INVITATION_TIME: Duration = Duration::from_secs(45);
 /// The exit status that `overlay-agent enable-plugin` is to have if it has changed nothing.
 const UNCHANGED: i32 = 3;
 
-const READY: &str = "All nodes are ready. Give the networks of your stack `driver: overlay-ebpf:latest`, and deploy it. If the stack \
-                     is already running, also give each network a new `name`.\n";
+const READY: &str = "All nodes are ready. Run `overlay migrate NETWORK` for a network that exists. In a new stack, give the networks \
+                     `driver: overlay-ebpf:latest`.\n";
 
 const JOINED: &str = "This node is set up, and has joined the cluster.\n";
 

@@ -6,6 +6,13 @@ Examples:
   overlay setup --timeout 10m   # on a manager: wait longer for the other nodes
   overlay setup --format json   # for scripts: the checks, and whether anything has changed";
 
+pub(super) const MIGRATE: &str = "\
+Examples:
+  overlay migrate --dry-run traefik-public          # only print the plan
+  overlay migrate traefik-public shop_default       # on a manager; after an interruption, run it again
+  overlay migrate --opt encrypted --subnet 10.64.0.0/16 shop_default
+  overlay migrate --back traefik-public";
+
 pub(super) const DOCTOR: &str = "\
 Examples:
   overlay doctor                # check this node

@@ -7,7 +7,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 5] = [
     (
         "Common Commands",
-        &["setup", "doctor", "status", "top", "explain"],
+        &["setup", "migrate", "doctor", "status", "top", "explain"],
     ),
     (
         "Management Commands",

@@ -3,6 +3,7 @@
 mod docker;
 mod examples;
 mod groups;
+pub(super) mod migrate;
 pub(super) mod network;
 pub(super) mod node;
 mod rules;
@@ -118,6 +119,9 @@ pub(super) enum Verb {
         #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = time_limit)]
         timeout: Duration,
     },
+    /// Move networks of Docker Swarm to this driver under their own names, with their services and containers
+    #[command(after_help = examples::MIGRATE)]
+    Migrate(migrate::MigrateArguments),
     /// Diagnose problems with this node and its cluster, and suggest fixes
     #[command(after_help = examples::DOCTOR)]
     Doctor {

@@ -53,9 +53,9 @@ pub use self::{
     maintenance::{Maintenance, Schedule},
     members::NodeRecord,
     options::{
-        ENCRYPTED, MTU, check_direct_routing, check_new_network, check_node_options, encrypted,
-        encrypts_nevertheless, is_supported, misspelt_options, normalise, only_docker_encrypts,
-        without_effect,
+        ENCRYPTED, MTU, VNI, check_direct_routing, check_new_network, check_node_options,
+        encrypted, encrypts_nevertheless, is_supported, misspelt_options, normalise,
+        only_docker_encrypts, without_effect,
     },
     pool::smallest_free,
     refusal::{ChangeRefusal, RefusalKind},

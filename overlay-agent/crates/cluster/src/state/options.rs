@@ -21,7 +21,7 @@ pub const ENCRYPTED: &str = "encrypted";
 pub const MTU: &str = "com.docker.network.driver.mtu";
 
 /// The VNI. Only one: all subnets of a network share it.
-const VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";
+pub const VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 /// Characters of a value that an error repeats.
 const SHOWN: usize = 200;

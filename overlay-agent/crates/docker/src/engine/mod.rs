@@ -9,6 +9,7 @@ mod replies;
 mod swarm;
 #[cfg(test)]
 mod tests;
+mod whole;
 
 use std::{
     collections::BTreeMap,
@@ -25,10 +26,16 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use self::http::escaped;
-pub use self::objects::{
-    Container, ContainerEndpoint, ContainerEvent, ContainerId, ContainerState, EngineConfig,
-    EngineEvent, EngineNetwork, EngineNode, EngineService, EngineTask, EngineTokens,
-    ListedContainer, Listing, LocalNode, Signal, SwarmSettings, Unreadable,
+pub use self::{
+    objects::{
+        Container, ContainerEndpoint, ContainerEvent, ContainerId, ContainerState, EngineConfig,
+        EngineEvent, EngineNetwork, EngineNode, EngineService, EngineTask, EngineTokens,
+        ListedContainer, Listing, LocalNode, Signal, SwarmSettings, Unreadable,
+    },
+    whole::{
+        Attachment, Connections, EndpointSpec, IpamSpec, NetworkSpec, ServiceSpec, SubnetSpec,
+        TaskSpec, UpdateStatus, Version, WholeNetwork, WholeService,
+    },
 };
 use super::NETWORK_OPTION;
 
@@ -167,6 +174,14 @@ impl Engine {
     pub async fn unstarted(&self, network: &str) -> Result<Vec<ListedContainer>, EngineError> {
         self.containers_with(&json!({"network": [network], "status": ["created"]}))
             .await
+    }
+
+    /// The containers on any of these networks, whether they run or not.
+    pub async fn containers_on(
+        &self,
+        networks: &[&str],
+    ) -> Result<Vec<ListedContainer>, EngineError> {
+        self.containers_with(&json!({"network": networks})).await
     }
 
     /// The containers that have run, and do not now.

@@ -121,6 +121,10 @@ impl Engine {
         self.post("/configs/create", Some(request)).await
     }
 
+    pub async fn remove_config(&self, id: &str) -> Result<(), EngineError> {
+        self.delete("configs", id).await
+    }
+
     /// Replaces the labels of a config. Fails if it has changed since it was read.
     pub async fn relabel_config(
         &self,
