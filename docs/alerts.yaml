@@ -68,6 +68,10 @@ groups:
         expr: sum by (instance, reason) (rate(overlay_dropped_packets_total[5m])) > 10
         for: 10m
         annotations: {summary: "{{ $labels.instance }} drops packets: {{ $labels.reason }}."}
+      - alert: OverlayPolicyRefuses
+        expr: sum by (source, destination, port) (rate(overlay_policy_refusals_total[3m])) > 0
+        for: 4m
+        annotations: {summary: "A network policy keeps refusing {{ $labels.source }} at port {{ $labels.port }} of {{ $labels.destination }}."}
       - alert: OverlayConnectionsRefused
         expr: sum by (service) (rate(overlay_service_connections_total{outcome="refused"}[5m])) > 0
         for: 5m

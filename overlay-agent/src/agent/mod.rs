@@ -5,6 +5,7 @@ pub(crate) mod docker;
 mod drain;
 mod names;
 mod networks;
+pub(crate) mod refusals_log;
 pub(crate) mod task_networks;
 
 use std::{sync::Arc, time::Instant};

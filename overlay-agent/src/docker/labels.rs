@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use overlay_config::parse_duration;
 use overlay_model::{
-    Balance, ClusterService, PortSpec, PublishMode, SourceCheck, policy::Direction, publish,
-    spelling::likely_label, typed,
+    Balance, ClusterService, PortSpec, PublishMode, SourceCheck, is_name, policy::Direction,
+    publish, spelling::likely_label, typed,
 };
 
 use crate::problems::Problem;
@@ -25,6 +25,7 @@ const LONGEST: usize = 16_384;
 pub(super) struct Labels {
     pub(super) ports: Option<Vec<PortSpec>>,
     pub(super) drain_s: Option<u32>,
+    pub(super) group: Option<String>,
     /// As the managers know them: `dsr`, `vip`, `balance`.
     pub(super) options: BTreeMap<String, String>,
     pub(super) problems: Vec<Problem>,
@@ -110,6 +111,11 @@ impl Labels {
                 self.drain_s = Some(seconds);
                 return Ok(());
             }
+            "group" => {
+                let name = Some(typed::bare(value)).filter(|it| is_name(it));
+                self.group = Some(name.ok_or_else(|| expected("a name"))?.to_owned());
+                return Ok(());
+            }
             ClusterService::DSR => typed::switch(keyword)
                 .map_err(|expected| format!("{expected}, not `{value}`"))?
                 .to_string(),
@@ -128,7 +134,7 @@ impl Labels {
                 let known =
                     "overlay.publish, overlay.dsr, overlay.drain, overlay.vip and overlay.balance";
                 return Err(format!(
-                    "the known labels are overlay.service, overlay.allow-from, overlay.allow-to, {known}"
+                    "the known labels are overlay.service, overlay.allow-from, overlay.allow-to, overlay.group, {known}"
                 ));
             }
         };

@@ -164,7 +164,7 @@ async fn this_host_at_rest(
     }
 }
 
-/// The checks of metrics and Docker, and the listed problems.
+/// The checks of metrics, Docker and refused connections, and the listed problems.
 async fn integrations(agent: &Agent) -> Vec<Check> {
     let (of_engine, labels, migrations) = tokio::join!(
         engine::check(agent),
@@ -176,6 +176,7 @@ async fn integrations(agent: &Agent) -> Vec<Check> {
     let problem = agent.metrics_problem.borrow().clone();
     checks.extend(metrics(agent.settings.metrics, problem.as_deref()));
     checks.extend(labels.into_iter().chain(migrations));
+    checks.extend(policies::refused_services(agent).await);
     let mut listed = agent.problems.all();
     if agent.settings.docker.is_enabled {
         // They cannot be checked again without Docker.

@@ -1,8 +1,11 @@
 //! Rules that do not do what was meant.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use overlay_api::types::Check;
+use overlay_api::types::{Check, FlowInfo, PartyKind};
 use overlay_datapath::control::policy::Subject;
 use overlay_model::{
     ClusterNetwork, ClusterView,
@@ -12,12 +15,39 @@ use overlay_model::{
 };
 
 use super::{fail, ok, some_of, warn};
-use crate::{clock::unix_time, shared::Shared, status::audits};
+use crate::{agent::Agent, clock::unix_time, member::flow_log, shared::Shared, status::audits};
 
 const NAME: &str = "policies";
 
 /// Seconds within which Docker usually tells a container's labels.
 const PENDING_FOR: u64 = 10;
+
+/// A service that was refused within this time is likely to be so still.
+const RECENT: Duration = Duration::from_mins(2);
+
+/// Other parties try what they may not all day, but a service that does is usually broken.
+pub(super) async fn refused_services(agent: &Agent) -> Option<Check> {
+    let lines = flow_log::refused(&*agent.plane().ok()?, RECENT)
+        .await
+        .ok()?;
+    let of_services = lines
+        .iter()
+        .filter(|it| it.source.kind == PartyKind::Service);
+    let describe = |it: &FlowInfo| {
+        format!(
+            "{} to {} at {}",
+            it.source.name, it.destination.name, it.port
+        )
+    };
+    let refused: Vec<String> = of_services.map(describe).collect();
+    (!refused.is_empty()).then(|| {
+        warn(
+            "refused connections",
+            format!("network policies have just refused these services: {}", some_of(&refused)),
+            "unless that is intended, `overlay explain SOURCE DESTINATION:PORT` prints the label that allows a connection",
+        )
+    })
+}
 
 /// `known` are the names of the endpoints that this node knows.
 pub(super) fn checks(shared: &Shared, known: &[Names]) -> Vec<Check> {

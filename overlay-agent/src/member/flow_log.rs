@@ -4,6 +4,7 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use futures_util::future::join_all;
@@ -61,10 +62,7 @@ pub(crate) async fn of_cluster(
 }
 
 pub(super) async fn of_node(plane: &Plane) -> Result<NodeLog, ApiError> {
-    let shared = Arc::clone(&plane.shared);
-    let read = task::spawn_blocking(move || logged_flows(&shared.pins)).await;
-    let read = read.map_err(|error| ApiError::internal(&error))?;
-    let mut logged = read.map_err(|error| ApiError::internal(&error))?;
+    let mut logged = read(plane).await?;
     logged.sort_by_key(|flow| flow.age);
     let omitted = logged.split_off(logged.len().min(MAX_FLOWS)).len();
     let name = move |owner: &mut Owner| {
@@ -86,6 +84,34 @@ pub(super) async fn of_node(plane: &Plane) -> Result<NodeLog, ApiError> {
         }
     };
     Ok(owner::call(&plane.commands, name).await?)
+}
+
+/// What this node has refused within some time, the latest first. Each line counts all its connections, also earlier ones.
+pub(crate) async fn refused(plane: &Plane, within: Duration) -> Result<Vec<FlowInfo>, ApiError> {
+    let mut logged = read(plane).await?;
+    logged.retain(|flow| flow.judgement == Judgement::Refused);
+    if logged.iter().all(|flow| flow.age > within) {
+        return Ok(Vec::new());
+    }
+    let name = move |owner: &mut Owner| NodeLog {
+        flows: logged
+            .iter()
+            .filter_map(|flow| named(owner, flow))
+            .collect(),
+        ..NodeLog::default()
+    };
+    let log = owner::call(&plane.commands, name).await?;
+    let mut lines = merged(vec![(String::new(), Some(log))]).flows;
+    lines.retain(|line| line.last_seen >= unix_time().saturating_sub(within).as_secs());
+    lines.sort_by_key(|line| Reverse(line.last_seen));
+    Ok(lines)
+}
+
+async fn read(plane: &Plane) -> Result<Vec<LoggedFlow>, ApiError> {
+    let shared = Arc::clone(&plane.shared);
+    let read = task::spawn_blocking(move || logged_flows(&shared.pins)).await;
+    let read = read.map_err(|error| ApiError::internal(&error))?;
+    read.map_err(|error| ApiError::internal(&error))
 }
 
 /// By network and party.

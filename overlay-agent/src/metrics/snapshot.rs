@@ -15,7 +15,7 @@ use overlay_model::{ServiceId, TaskState, Vni};
 
 use super::{Collector, process};
 use crate::{
-    member::Access,
+    member::{Access, flow_log},
     problems::Kind,
     shared::Shared,
     status::{
@@ -78,6 +78,7 @@ impl Collector {
             endpoints: endpoints(&plane.shared),
             tasks: access.map_or_else(BTreeMap::new, |access| tasks(&plane.shared, access)),
             limits,
+            refusals: flow_log::refused(&plane, Duration::MAX).await?,
         }))
     }
 

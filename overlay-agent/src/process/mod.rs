@@ -37,11 +37,11 @@ pub use self::{
     upgrade::check_upgrade,
 };
 use crate::{
-    agent::{Agent, docker::Docker, task_networks},
+    agent::{Agent, docker::Docker, refusals_log, task_networks},
     docker, doctor, explain,
     host_network::{self, boot},
     member::{Lifecycle, Plane, Planes},
-    metrics,
+    metrics, migration,
     owner::DataPlaneError,
     problems::Problems,
     supervisor::{Supervisor, TaskError},
@@ -129,10 +129,8 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
 
     tasks.spawn("task networks", task_networks::sync(Arc::clone(&agent)));
     tasks.spawn("doctor", doctor::all_nodes::serve(Arc::clone(&agent)));
-    tasks.spawn(
-        "migration",
-        crate::migration::nodes::serve(Arc::clone(&agent)),
-    );
+    tasks.spawn("migration", migration::nodes::serve(Arc::clone(&agent)));
+    tasks.spawn("refusals", refusals_log::run(Arc::clone(&agent)));
     tasks.spawn("explain", explain::remote::serve(Arc::clone(&agent)));
     let swarm_socket = docker_socket
         .as_ref()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use overlay_api::types::{CheckVerdict, Stats, Status, Traffic};
+use overlay_api::types::{CheckVerdict, FlowInfo, Stats, Status, Traffic};
 use overlay_model::TaskState;
 
 use super::service_totals::ServiceVolumes;
@@ -41,6 +41,8 @@ pub struct Plane {
     /// Tasks of this node by the name of their service and their state. A task on two networks counts twice.
     pub tasks: BTreeMap<(String, TaskState), u64>,
     pub limits: Vec<Limit>,
+    /// What network policies have refused on this node, the latest first.
+    pub refusals: Vec<FlowInfo>,
 }
 
 /// How much is in use of something that each task of a network needs.

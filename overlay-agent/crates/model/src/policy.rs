@@ -22,6 +22,9 @@ pub const OPTIONS: [&str; 3] = [Direction::From.key(), Direction::To.key(), MODE
 /// The label of a service that names its stack.
 pub const STACK: &str = "com.docker.stack.namespace";
 
+/// The label by which a service of Docker's that has no stack names one for rules.
+pub const GROUP: &str = "overlay.group";
+
 /// The two keys.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
 pub enum Direction {

@@ -30,9 +30,10 @@ const PEERS: [(&str, &[&str]); 6] = [
 ];
 
 /// All labels that users put on services and containers.
-pub const LABELS: [&str; 9] = [
+pub const LABELS: [&str; 10] = [
     Direction::From.label(),
     Direction::To.label(),
+    crate::policy::GROUP,
     "overlay.publish",
     "overlay.service",
     "overlay.balance",

@@ -13,6 +13,7 @@ use overlay_docker::{
 };
 use overlay_model::{
     Attachment, ClusterView, EndpointMode, PortRequest, PortSpec, PublishMode, ServiceId,
+    policy::GROUP,
 };
 
 use super::{images, routers};
@@ -54,6 +55,12 @@ pub(super) async fn apply(
         problems.extend(error.map(|error| Problem::failed(&failed, error).outage()));
     } else {
         problems.extend(routers::presume(agent, container, endpoints).await);
+    }
+    if labels.remove(GROUP).is_some() {
+        problems.push(Problem::new(
+            format!("the label {GROUP} only has an effect on services of Docker Swarm"),
+            "remove it; the containers of a Compose project already form a group",
+        ));
     }
     if let Some(service) = container.labels.get(SERVICE) {
         let asked = Labels::read(&labels, PublishMode::Ingress);

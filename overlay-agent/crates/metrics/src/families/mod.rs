@@ -6,6 +6,7 @@ mod cluster;
 mod datapath;
 mod gossip;
 mod limits;
+mod refusals;
 mod security;
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ fn families(snapshot: &Snapshot) -> Vec<Family> {
         families.extend(datapath::families(&plane.stats));
         families.extend(datapath::lanes(&status.lanes));
         families.extend(traffic::families(plane));
+        families.extend(refusals::families(&plane.refusals));
         families.extend(limits::families(&plane.limits));
         families.extend(gossip::ports(&plane.stats.control));
     }

@@ -164,6 +164,7 @@ fn snapshot(traffic: Traffic) -> Snapshot {
             stats: stats(),
             traffic,
             service_volumes,
+            refusals: vec![super::refusals::tests::refusal(5432)],
             endpoints: BTreeMap::from([("blue".to_owned(), 1)]),
             tasks: BTreeMap::from([(("web".to_owned(), TaskState::Running), 2)]),
             limits: vec![Limit {

@@ -12,7 +12,7 @@ use overlay_docker::engine::{EngineNetwork, EngineService, EngineTask, Listing};
 use overlay_model::{
     Aliases, ClusterNetwork, ClusterService, ClusterView, EndpointMode, PortSpec, PublishMode,
     ServiceId, Vni,
-    policy::{Direction, Rules, STACK},
+    policy::{Direction, GROUP, Rules, STACK},
 };
 
 use crate::{
@@ -285,12 +285,16 @@ impl Survey {
         let has_rules = !rules.is_empty() || subjects.any(|it| it.has_lists());
         labels.extend(self.move_labels(service, &ports, has_rules, view));
         labels.extend(self.own_ports(&asked));
-        labels.extend(
-            service
-                .labels
-                .get(STACK)
-                .map(|stack| (STACK.to_owned(), stack.clone())),
-        );
+        let stack = service.labels.get(STACK);
+        if stack.is_some() && asked.group.is_some() {
+            let problem = Problem::new(
+                format!("the label {GROUP} has no effect in a stack"),
+                "remove it, and name the other services in the rules",
+            );
+            problems.push(problem.of_service(&service.name));
+        }
+        let stack = stack.or(asked.group.as_ref());
+        labels.extend(stack.map(|it| (STACK.to_owned(), it.clone())));
         let with_rules = Direction::BOTH
             .into_iter()
             .filter(|it| rules.get(*it).is_some());
@@ -303,6 +307,7 @@ impl Survey {
             ClusterService::YIELDED,
             ClusterService::OWN_PORTS,
             ClusterService::TASK_ALIASES,
+            STACK,
         ];
         let mut removed_labels = BTreeSet::from(optional.map(str::to_owned));
         removed_labels.retain(|label| !labels.contains_key(label));
