@@ -42,3 +42,32 @@ jobs:
           gh release view "$GITHUB_REF_NAME" >/dev/null ||
             gh release create "$GITHUB_REF_NAME" --verify-tag --notes "CHANGELOG.md lists the changes and the steps of the upgrade."
           gh release upload "$GITHUB_REF_NAME" dist/* --clobber
+  repository:
+    needs: release
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: read
+      pages: write
+      id-token: write
+    environment: github-pages
+    steps:
+      - uses: actions/checkout@v4
+      - name: Get the packages that were tested
+        uses: actions/download-artifact@v4
+        with:
+          pattern: packages *
+          merge-multiple: true
+          path: dist
+      - uses: actions/configure-pages@v5
+        id: pages
+      - name: Make the signed repository
+        env:
+          SIGNING_KEY: ${{ secrets.SIGNING_KEY }}
+          URL: ${{ steps.pages.outputs.base_url }}
+        run: |
+          (umask 077; printf '%s\n' "$SIGNING_KEY" >signing-key.asc)
+          .ci/in-debian cargo xtask package --from dist --signing-key signing-key.asc --url "$URL"
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: target/package/repository
+      - uses: actions/deploy-pages@v4

@@ -43,7 +43,7 @@ enum Verb {
     /// Build `overlay` and `overlay-agent`
     Build(build::Options),
     /// Build a Debian package, an rpm, a tar archive and the plugin, with static binaries
-    Package(package::Options),
+    Package(package::PackageOptions),
     /// Build the managed plugin for Docker's swarm
     DockerPlugin(package::Options),
     /// Build the eBPF object, installing missing tools

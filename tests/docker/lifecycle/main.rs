@@ -27,6 +27,7 @@ mod protection;
 mod proxy;
 mod recovery;
 mod release;
+mod repository;
 mod rules;
 mod secrets;
 mod settings;

@@ -3,6 +3,7 @@
 
 mod deb;
 mod licences;
+pub(crate) mod repository;
 mod rpm;
 mod tree;
 
@@ -15,7 +16,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use overlay_tests::Binaries;
 
-use self::tree::Tree;
+use self::{repository::Signer, tree::Tree};
 use crate::{
     architecture::Architecture,
     build::{self, Musl, ToolOptions},
@@ -112,17 +113,44 @@ impl Release {
     }
 }
 
-pub(crate) fn run(options: &Options) -> Result<()> {
+#[derive(clap::Args)]
+pub(crate) struct PackageOptions {
+    #[command(flatten)]
+    build: Options,
+
+    #[command(flatten)]
+    repository: repository::Options,
+}
+
+pub(crate) fn run(PackageOptions { build, repository }: &PackageOptions) -> Result<()> {
+    // A wrong key should not show only after the build.
+    let key = repository.signing_key.as_deref();
+    let signer = key
+        .map(|it| Signer::with_key(it, build.tooling.install()))
+        .transpose()?;
+    let packages = match &repository.from {
+        Some(directory) => files::list(directory)?,
+        None => build_all(build)?,
+    };
+    if let Some((signer, url)) = signer.zip(repository.url.as_deref()) {
+        let root = signer.write("repository", &packages, url)?;
+        println!("{} (serve it at {url})", workspace::relative(&root));
+    }
+    Ok(())
+}
+
+fn build_all(options: &Options) -> Result<Vec<PathBuf>> {
     let release = Release::build(options.architecture()?, &options.tooling)?;
     let Packages { deb, rpm } = release.packages;
-    for file in [deb, rpm, release.archive, release.plugin_archive] {
-        let size = fs::metadata(&file)
+    let all = vec![deb, rpm, release.archive, release.plugin_archive];
+    for file in &all {
+        let size = fs::metadata(file)
             .with_context(|| format!("could not get the size of {}", file.display()))?
             .len();
         let (megabytes, tenths) = (size / 1_000_000, size / 100_000 % 10);
-        println!("{} ({megabytes}.{tenths} MB)", workspace::relative(&file));
+        println!("{} ({megabytes}.{tenths} MB)", workspace::relative(file));
     }
-    Ok(())
+    Ok(all)
 }
 
 /// Makes both packages, and the archive to unpack in `/`.

@@ -112,6 +112,7 @@ pub(super) const FEATURES: &[&str] = &[
     "does_not_hide_the_lan",
     "a_running_stack_moves_over_and_back",
     "the_calls_of_control_panels",
+    "upgrades_from_the_repository",
     "usual::the_example_runs",
     "usual::policies_of_the_example",
     "usual::names_get_dockers_answers",

@@ -410,7 +410,12 @@ fn engines(release: &str, install: Install) -> Result<Vec<(&'static str, PathBuf
 fn docker_swarm(release: &str, settings: &Settings<'_>) -> Result<Vec<(&'static str, PathBuf)>> {
     let packages = under_test(settings)?;
     let mut files = engines(release, settings.tooling.install())?;
+    let both = [packages.deb.clone(), packages.rpm.clone()];
     files.extend([
+        (
+            "OVERLAY_REPOSITORY",
+            package::repository::for_tests(&both, settings.tooling.install())?,
+        ),
         ("OVERLAY_PACKAGE", packages.deb),
         ("OVERLAY_RPM", packages.rpm),
     ]);
