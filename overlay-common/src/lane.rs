@@ -127,7 +127,7 @@ shared! {
     pub struct Watch [8] {
         /// Until this time, in units of 2³⁰, such connections skip the flow cache, because one of them has a lane.
         pub until: u32,
-        /// A part of the hash of the connection that has last sent a GSO packet, and what it has sent so, KiB.
+        /// A part of the hash of the connection that was counted last, and how many of its packets were counted.
         pub sender: u16,
         pub load: u16,
     }

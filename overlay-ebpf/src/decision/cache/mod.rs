@@ -86,6 +86,8 @@ pub enum Gso {
     Always,
     /// Not for those that the kernel still takes for a tunnel's: a NIC would segment them wrongly.
     WithoutTunnel,
+    /// Not for those that count towards a lane.
+    WithoutSamples,
     Never,
 }
 

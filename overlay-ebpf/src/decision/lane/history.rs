@@ -5,8 +5,11 @@ use overlay_common::lane::{History, SECOND, Watch};
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 
-/// A connection is busy once it has sent this much in GSO packets, KiB. A lane costs about as much as one such packet in the tunnel.
-const BUSY: u32 = 512;
+/// Only the GSO packets whose data passes a multiple of 2¹⁸ in the sequence numbers are counted, so that the flow cache can serve the others.
+const SAMPLE_BITS: u32 = 18;
+
+/// A connection is busy with this many of them, which is after 512 to 768 KiB. A lane costs about as much as one such packet in the tunnel.
+const BUSY: u16 = 3;
 
 /// So many offers may be under way. Each further one that gets no answer doubles the time to the next, up to five minutes.
 const AT_ONCE: u32 = 8;
@@ -19,13 +22,18 @@ const CREDIT_BITS: u32 = 28;
 /// Strikes are forgotten this long after the last one.
 const MEMORY: u64 = 24 * HOUR;
 
-/// Counts a GSO packet of the connection with this hash. True if that is due for an offer.
+/// Whether a GSO packet counts for [`is_busy`].
 #[inline(always)]
-pub fn is_busy(watch: &mut Watch, hash: u32, bytes: u32) -> bool {
-    let earlier = u32::from(watch.load) * u32::from(watch.sender == hash as u16);
-    let load = earlier + (bytes >> 10);
+pub fn is_sample(sequence: u32, bytes: u32) -> bool {
+    (sequence ^ sequence.wrapping_add(bytes)) >> SAMPLE_BITS != 0
+}
+
+/// Counts a sample of the connection with this hash. True if that is due for an offer.
+#[inline(always)]
+pub fn is_busy(watch: &mut Watch, hash: u32) -> bool {
+    let load = watch.load * u16::from(watch.sender == hash as u16) + 1;
     watch.sender = hash as u16;
-    watch.load = if load < BUSY { load as u16 } else { 0 };
+    watch.load = if load < BUSY { load } else { 0 };
     load >= BUSY
 }
 

@@ -185,7 +185,8 @@ impl World {
                 Way::TunnelAndReset => self.post_control(from),
                 Way::Tunnel => {}
             }
-        } else if history::is_busy(&mut node.watch, 1, 32 * length)
+        } else if history::is_sample(sequence.wrapping_mul(32), 32 * length)
+            && history::is_busy(&mut node.watch, 1)
             && history::may_offer(&node.history, now)
         {
             let terms = Self::terms(from, sequence, segment.acknowledged);

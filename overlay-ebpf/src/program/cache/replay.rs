@@ -19,7 +19,7 @@ use crate::{
         self, config,
         state::{Slot, barrier},
     },
-    program::{TcFrame, nat::rewrite},
+    program::{TcFrame, lane, nat::rewrite},
 };
 
 /// As wide as a [`Reason`], so that no part of a result comes from a register that holds nothing.
@@ -38,15 +38,22 @@ pub(in crate::program) fn is_replayed(frame: &TcFrame) -> bool {
 }
 
 #[inline(never)]
+fn takes_gso(frame: &mut TcFrame, gso: Gso) -> bool {
+    match gso {
+        Gso::Always => true,
+        Gso::WithoutTunnel => !frame.0.is_tunnel_gso(),
+        Gso::WithoutSamples => !lane::send::is_sample(frame),
+        Gso::Never => false,
+    }
+}
+
+#[inline(never)]
 pub(super) fn replay(
     frame: &mut TcFrame,
     entry: &mut Entry,
     slot: &mut Slot<Transport>,
 ) -> Result<Replay, Reason> {
-    if entry.gso != Gso::Always
-        && frame.0.gso_size() != 0
-        && (entry.gso == Gso::Never || frame.0.is_tunnel_gso())
-    {
+    if entry.gso != Gso::Always && frame.0.gso_size() != 0 && !takes_gso(frame, entry.gso) {
         return Ok(Replay::Refused);
     }
     if entry.key.outer_length != 0 && !decapsulate(frame, entry) {

@@ -44,6 +44,17 @@ pub(in crate::program) fn is_watched(frame: &TcFrame) -> bool {
     ports.flatten().is_some_and(map::lane::is_watched)
 }
 
+/// Whether a container's TCP packet counts towards a lane, which only the full path can offer.
+#[inline(never)]
+pub(in crate::program) fn is_sample(frame: &TcFrame) -> bool {
+    barrier();
+    // The sequence number stands where UDP has its length and its checksum.
+    let sequence = peek_ports(frame, |_, _, start| {
+        u32::from(start.length.get()) << 16 | u32::from(start.checksum.get())
+    });
+    frame.0.gso_size() != 0 && sequence.is_some_and(|it| history::is_sample(it, frame.0.length()))
+}
+
 /// Sends a container's packet to a container of a peer, in a lane or in the tunnel.
 #[inline(always)]
 pub(in crate::program) fn to_peer(
@@ -82,10 +93,9 @@ fn choose<'a>(
     let peer = map::peer::get(outgoing.peer)?;
     let wish = use_of(tunnel.vni, peer);
     if wish == Use::Wanted {
-        // Only the full path finds the busy connections.
-        hints.gso = Gso::Never;
+        hints.gso = Gso::WithoutSamples;
     }
-    if !(wish == Use::Wanted && frame.0.gso_size() != 0 || is_watched(frame)) {
+    if !(wish == Use::Wanted && is_sample(frame) || is_watched(frame)) {
         return None;
     }
     let work = slot.zeroed();
@@ -157,11 +167,10 @@ fn is_published(entry: &Lane) -> bool {
 fn offer_if_busy(frame: &mut TcFrame, peer: &Peer, work: &mut Work) {
     barrier();
     let is_candidate =
-        work.wish == Use::Wanted && frame.0.gso_size() != 0 && lane::can_carry(&work.segment);
+        work.wish == Use::Wanted && is_sample(frame) && lane::can_carry(&work.segment);
     let hash = place::hash(&work.ends);
     if is_candidate
-        && map::lane::watch(work.ends.ports)
-            .is_some_and(|it| history::is_busy(it, hash, work.length))
+        && map::lane::watch(work.ends.ports).is_some_and(|it| history::is_busy(it, hash))
         && is_own_source(work)
         && offer(frame, peer, work)
     {
