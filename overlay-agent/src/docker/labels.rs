@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use overlay_config::parse_duration;
 use overlay_model::{
     Balance, ClusterService, PortSpec, PublishMode, SourceCheck, is_name, policy::Direction,
-    publish, spelling::likely_label, typed,
+    publish, rule, spelling::likely_label, typed,
 };
 
 use crate::problems::Problem;
@@ -37,6 +37,15 @@ pub(super) fn option_of(label: &str) -> Option<&str> {
     label
         .strip_prefix(PREFIX)
         .filter(|_| !others.contains(&label))
+}
+
+/// The network and the list that an option such as `network.NAME.allow-from` sets.
+pub(super) fn network_rule(option: &str) -> Option<(&str, Direction)> {
+    let (name, key) = option.strip_prefix("network.")?.rsplit_once('.')?;
+    Some((
+        name,
+        Direction::BOTH.into_iter().find(|it| it.key() == key)?,
+    ))
 }
 
 /// Labels without the prefix that look like ours. [`Labels::read`] reports unknown labels with the prefix.
@@ -111,6 +120,9 @@ impl Labels {
                 self.drain_s = Some(seconds);
                 return Ok(());
             }
+            _ if network_rule(option).is_some() => {
+                return rule::parse(value).map(drop);
+            }
             "group" => {
                 let name = Some(typed::bare(value)).filter(|it| is_name(it));
                 self.group = Some(name.ok_or_else(|| expected("a name"))?.to_owned());
@@ -134,7 +146,7 @@ impl Labels {
                 let known =
                     "overlay.publish, overlay.dsr, overlay.drain, overlay.vip and overlay.balance";
                 return Err(format!(
-                    "the known labels are overlay.service, overlay.allow-from, overlay.allow-to, overlay.group, {known}"
+                    "the known labels are overlay.service, overlay.allow-from, overlay.allow-to, overlay.network.NAME.allow-from and -to, overlay.group, {known}"
                 ));
             }
         };

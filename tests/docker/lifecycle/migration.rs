@@ -345,7 +345,7 @@ fn a_group_joins_apps_and_a_refusal_shows(scene: &Scene) {
     ));
     scene.await_success(
         A,
-        "overlay network update --opt allow-from=stack captain-overlay-network",
+        &format!("{update} --label-add overlay.network.captain-overlay-network.allow-from=stack captain-captain"),
     );
     let request =
         "docker exec $(docker ps --quiet --filter 'name=shop[.]') curl --silent --max-time 2";

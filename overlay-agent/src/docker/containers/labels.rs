@@ -20,7 +20,7 @@ use super::{images, routers};
 use crate::{
     agent::Agent,
     docker::{
-        labels::{Labels, PUBLISH, SERVICE, option_of},
+        labels::{Labels, PUBLISH, SERVICE, network_rule, option_of},
         service_steps::{Wanted, networks_of},
     },
     owner::{Amendment, published_addresses},
@@ -56,10 +56,12 @@ pub(super) async fn apply(
     } else {
         problems.extend(routers::presume(agent, container, endpoints).await);
     }
-    if labels.remove(GROUP).is_some() {
+    let is_for_swarm =
+        |label: &str| label == GROUP || option_of(label).and_then(network_rule).is_some();
+    for (label, _) in labels.extract_if(.., |label, _| is_for_swarm(label)) {
         problems.push(Problem::new(
-            format!("the label {GROUP} only has an effect on services of Docker Swarm"),
-            "remove it; the containers of a Compose project already form a group",
+            format!("the label {label} only has an effect on services of Docker Swarm"),
+            "remove it",
         ));
     }
     if let Some(service) = container.labels.get(SERVICE) {

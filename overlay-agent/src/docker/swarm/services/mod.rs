@@ -4,6 +4,7 @@
 mod activity;
 mod fixed_vips;
 mod moves;
+mod network_rules;
 mod plan;
 mod rebuilding;
 #[cfg(test)]
@@ -262,10 +263,12 @@ impl<'a> Services<'a> {
         survey: &Survey,
         may_change: bool,
     ) -> (Vec<Problem>, Duration) {
+        let mut plan = survey.plan(view);
+        network_rules::extend(&mut plan, survey, view);
         let Plan {
             steps,
             mut problems,
-        } = survey.plan(view);
+        } = plan;
         problems.extend(moves::problems(survey, view));
         *self.agent.docker.findings.half_moved.lock() = moves::half_moved(survey);
         problems.extend(unreadable("service", &survey.services));

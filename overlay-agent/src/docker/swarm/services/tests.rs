@@ -680,3 +680,63 @@ fn new_rules_apply_although_the_rest_of_an_update_cannot() {
     let known = settle(&survey(&[open]), &mut view).unwrap();
     assert_eq!(known.labels.get(LABEL), None);
 }
+
+#[test]
+fn a_label_sets_a_networks_list_but_only_narrows_one_that_others_have_set() {
+    const LABEL: &str = "overlay.network.net1.allow-from";
+    // Returns the network's list, and the problems.
+    let deploy = |view: &mut ClusterView, labels: &[(&str, &str)]| {
+        let survey = survey(&[web(1, "", labels)]);
+        settle(&survey, view);
+        let mut plan = survey.plan(view);
+        network_rules::extend(&mut plan, &survey, view);
+        for step in plan.steps {
+            if let Change::UpdateNetwork { options, .. } = step.change {
+                let set = options.into_iter().map(|(key, it)| (key, it.unwrap()));
+                view.networks.get_mut(&vni(1)).unwrap().options.extend(set);
+            } else {
+                apply(step.change, view);
+            }
+        }
+        (
+            view.networks[&vni(1)].options["allow-from"].clone(),
+            plan.problems.len(),
+        )
+    };
+    let mut view = empty();
+    for (labels, list, problems) in [
+        (&[(LABEL, "stack")][..], "stack", 0),
+        (&[(LABEL, "'stack  proxy'")], "stack proxy", 0),
+        (&[(LABEL, "proxy:http")], "stack proxy", 1),
+        (
+            &[("overlay.network.net2.allow-from", "any")],
+            "stack proxy",
+            1,
+        ),
+        (&[], "stack proxy", 0),
+    ] {
+        assert_eq!(
+            deploy(&mut view, labels),
+            (list.to_owned(), problems),
+            "{labels:?}"
+        );
+    }
+
+    let options = &mut view.networks.get_mut(&vni(1)).unwrap().options;
+    options.insert("allow-from".to_owned(), "stack backup".to_owned());
+
+    for (wanted, list, problems) in [
+        ("any", "stack backup", 1),
+        ("stack backup", "stack backup", 0),
+        ("stack proxy", "stack backup", 1),
+        ("stack", "stack", 0),
+        ("any", "stack", 1),
+        ("none", "none", 0),
+    ] {
+        assert_eq!(
+            deploy(&mut view, &[(LABEL, wanted)]),
+            (list.to_owned(), problems),
+            "{wanted}"
+        );
+    }
+}

@@ -1,0 +1,123 @@
+//! The labels by which a service sets the policy of one of its networks. Pure.
+//!
+//! A label may replace a list that the same service has set, and give a network its first one. Any other list it may only narrow. Without
+//! the label the list stays, so that removing a proxy opens nothing.
+
+use overlay_cluster::state::{Change, ServiceEdit, normalise};
+use overlay_docker::engine::EngineService;
+use overlay_model::{
+    ClusterNetwork, ClusterService, ClusterView,
+    policy::{Direction, STACK},
+    rule,
+};
+
+use super::plan::{Plan, Survey};
+use crate::{
+    docker::{
+        labels::{network_rule, option_of},
+        service_steps::Step,
+        translation::service_id,
+    },
+    problems::Problem,
+};
+
+pub(super) fn extend(plan: &mut Plan, survey: &Survey, view: &ClusterView) {
+    for service in &survey.services.objects {
+        let Some(known) = view.services.get(&service_id(&service.id)) else {
+            continue;
+        };
+        for (label, list) in &service.labels {
+            let Some((name, direction)) = option_of(label).and_then(network_rule) else {
+                continue;
+            };
+            let outcome = match network_of(survey, service, name, view) {
+                Some(network) => steps(known, network, direction, list.clone()),
+                None => Err(Problem::new(
+                    format!(
+                        "the label {label} has no effect, because the service is on no such network of this driver"
+                    ),
+                    "correct the network's name",
+                )),
+            };
+            match outcome {
+                Ok(steps) => plan.steps.extend(steps),
+                Err(problem) => plan.problems.push(problem.of_service(&service.name)),
+            }
+        }
+    }
+}
+
+/// A stack's network also has its short name.
+fn network_of<'a>(
+    survey: &Survey,
+    service: &'a EngineService,
+    name: &str,
+    view: &'a ClusterView,
+) -> Option<&'a ClusterNetwork> {
+    let networks = survey.resolve(service.networks.keys(), view);
+    let in_stack = service.labels.get(STACK).map(|it| format!("{it}_{name}"));
+    let mut names = [name].into_iter().chain(in_stack.as_deref());
+    names.find_map(|name| {
+        networks
+            .values()
+            .copied()
+            .find(|it| it.network.name == name)
+    })
+}
+
+fn steps(
+    service: &ClusterService,
+    network: &ClusterNetwork,
+    direction: Direction,
+    mut list: String,
+) -> Result<Vec<Step>, Problem> {
+    let (key, name) = (direction.key(), &network.network.name);
+    normalise(key, &mut list);
+    let present = network.options.get(key);
+    // Reading the labels reports an invalid list.
+    if present == Some(&list) || rule::parse(&list).is_err() {
+        return Ok(Vec::new());
+    }
+    let record = format!(
+        "{}.set.{}.{key}",
+        ClusterService::OF_DOCKER,
+        network.network.vni
+    );
+    let other = present.filter(|it| service.labels.get(&record) != Some(it));
+    if let Some(other) = other.filter(|it| !is_within(&list, it)) {
+        return Err(Problem::new(
+            format!("its label would widen `{key}: {other}` of network {name}, and has no effect"),
+            format!(
+                "to leave the list to the label, run `overlay network update --opt-rm {key} {name}`"
+            ),
+        ));
+    }
+    let mut changes = vec![Change::UpdateNetwork {
+        network: network.id,
+        options: [(key.to_owned(), Some(list.clone()))].into(),
+    }];
+    if other.is_none() {
+        let edit = ServiceEdit {
+            add_labels: [(record, list)].into(),
+            ..ServiceEdit::default()
+        };
+        changes.push(Change::UpdateService {
+            service: service.id,
+            edit: Box::new(edit),
+        });
+    }
+    let step = |change| Step {
+        service: service.name.clone(),
+        action: format!("set {key} of network {name}"),
+        change,
+    };
+    Ok(changes.into_iter().map(step).collect())
+}
+
+/// Whether one list has no rule that another lacks.
+fn is_within(list: &str, other: &str) -> bool {
+    let [rules, others, all] = [list, other, "any"].map(|it| rule::parse(it).unwrap_or_default());
+    [all, rules]
+        .iter()
+        .any(|some| some.iter().all(|it| others.contains(it)))
+}
