@@ -120,8 +120,23 @@ fn differences(swarm: &Swarm, [bridge, ours]: [&Side; 2], cases: &[Case]) -> Res
                 "{case:?}: on the bridge {expected:?}, here {seen:?} and {counted} packets counted as dropped"
             ));
         }
+        // Otherwise only one side would have to learn the path's MTU in a later case.
+        if seen.lost != expected.lost {
+            [bridge, ours]
+                .into_iter()
+                .try_for_each(|side| forget_mtus(side, case))?;
+        }
     }
     Ok(differences)
+}
+
+fn forget_mtus(side: &Side, case: &Case) -> Result<()> {
+    let (client, server, _) = side.ends(case);
+    let family = if case.is_v4 { "-4" } else { "-6" };
+    for end in [client, server] {
+        end.exec("ip", &[family, "route", "flush", "cache"])?;
+    }
+    Ok(())
 }
 
 /// The packets that both nodes have dropped or returned.
