@@ -13,8 +13,6 @@ const ALLOW: &str = "ufw allow from 192.0.2.0/24 to any app overlay";
 
 const SETUP: &str = "overlay setup";
 
-const LINE: &str = r#"default: {driver: "overlay-ebpf:latest", name: shop_ebpf}"#;
-
 /// Docker's virtual IPs need IPVS, which this kernel may lack.
 const STACK: &str = "services:
   web: {image: 'box:1', stop_signal: KILL, deploy: {mode: global, endpoint_mode: dnsrr, update_config: {monitor: 1ms}}}
@@ -59,7 +57,7 @@ fn installed() -> (Scene, Document) {
 
 #[test]
 #[ignore = "`cargo xtask test firewalls` makes the hosts"]
-fn three_commands_for_each_node_one_line_and_one_deploy_migrate_a_stack() {
+fn three_commands_for_each_node_and_one_for_its_network_migrate_a_stack() {
     let (scene, readme) = installed();
     let networks = "docker network ls --format {{.Name}} | sort";
     let before = scene.sh(A, networks);
@@ -82,17 +80,16 @@ fn three_commands_for_each_node_one_line_and_one_deploy_migrate_a_stack() {
     }
     assert_eq!(scene.sh(A, networks), before);
 
-    assert!(readme.0.contains(LINE));
     scene.sh(
         A,
-        &format!("sed -i 's/default: {{}}/{LINE}/' /root/stack.yaml"),
+        &format!("{} --yes shop_default", readme.says("overlay migrate")),
     );
     scene.sh(A, &readme.says(DEPLOY));
 
     for place in [A, B, C] {
-        scene.await_success(place, &reaches_all("shop_ebpf"));
+        scene.await_success(place, &reaches_all("shop_default"));
     }
-    scene.sh(B, "overlay endpoint ls | grep shop_ebpf");
+    scene.sh(B, "overlay endpoint ls | grep shop_default");
 }
 
 #[test]
