@@ -3,7 +3,7 @@
 //! A label may replace a list that the same service has set, and give a network its first one. Any other list it may only narrow. Without
 //! the label the list stays, so that removing a proxy opens nothing.
 
-use overlay_cluster::state::{Change, ServiceEdit, normalise};
+use overlay_cluster::state::{Change, ServiceEdit};
 use overlay_docker::engine::EngineService;
 use overlay_model::{
     ClusterNetwork, ClusterService, ClusterView,
@@ -69,10 +69,9 @@ fn steps(
     service: &ClusterService,
     network: &ClusterNetwork,
     direction: Direction,
-    mut list: String,
+    list: String,
 ) -> Result<Vec<Step>, Problem> {
     let (key, name) = (direction.key(), &network.network.name);
-    normalise(key, &mut list);
     let present = network.options.get(key);
     // Reading the labels reports an invalid list.
     if present == Some(&list) || rule::parse(&list).is_err() {

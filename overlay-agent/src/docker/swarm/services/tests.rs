@@ -706,7 +706,7 @@ fn a_label_sets_a_networks_list_but_only_narrows_one_that_others_have_set() {
     let mut view = empty();
     for (labels, list, problems) in [
         (&[(LABEL, "stack")][..], "stack", 0),
-        (&[(LABEL, "'stack  proxy'")], "stack proxy", 0),
+        (&[(LABEL, "stack proxy")], "stack proxy", 0),
         (&[(LABEL, "proxy:http")], "stack proxy", 1),
         (
             &[("overlay.network.net2.allow-from", "any")],
