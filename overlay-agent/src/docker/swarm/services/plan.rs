@@ -307,7 +307,6 @@ impl Survey {
             ClusterService::YIELDED,
             ClusterService::OWN_PORTS,
             ClusterService::TASK_ALIASES,
-            STACK,
         ];
         let mut removed_labels = BTreeSet::from(optional.map(str::to_owned));
         removed_labels.retain(|label| !labels.contains_key(label));
@@ -316,6 +315,8 @@ impl Survey {
             .flat_map(|known| known.listed(ClusterService::LABELLED))
         {
             match option {
+                // Also if the label has become invalid.
+                "group" if stack.is_none() => drop(removed_labels.insert(STACK.to_owned())),
                 _ if labelled.contains(&option) => {}
                 "drain" => asked.drain_s = Some(DRAIN_S),
                 ClusterService::DSR => {

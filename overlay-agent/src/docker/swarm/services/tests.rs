@@ -740,3 +740,26 @@ fn a_label_sets_a_networks_list_but_only_narrows_one_that_others_have_set() {
         );
     }
 }
+
+#[test]
+fn a_group_ends_with_its_label_and_a_stack_that_a_command_has_named_stays() {
+    let stack = |view: &mut ClusterView, labels: &[(&str, &str)]| {
+        let service = settle(&survey(&[web(1, "", labels)]), view).unwrap();
+        service.labels.get(STACK).cloned()
+    };
+    let mut view = empty();
+    assert_eq!(
+        stack(&mut view, &[("overlay.group", "shop")]).as_deref(),
+        Some("shop")
+    );
+    assert_eq!(stack(&mut view, &[]), None);
+
+    let edit = overlay_cluster::state::ServiceEdit {
+        add_labels: [(STACK.to_owned(), "own".to_owned())].into(),
+        ..Default::default()
+    };
+    let (service, edit) = (*view.services.keys().next().unwrap(), Box::new(edit));
+    apply(Change::UpdateService { service, edit }, &mut view);
+
+    assert_eq!(stack(&mut view, &[]).as_deref(), Some("own"));
+}
