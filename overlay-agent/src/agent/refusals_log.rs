@@ -35,12 +35,12 @@ pub(crate) async fn run(agent: Arc<Agent>) {
         {
             let (source, destination) = (source.name, destination.name);
             if logged.len() < MAX_PAIRS && logged.insert((source.clone(), destination.clone())) {
-                warn!(source, destination, %port, network, "a network policy has refused a connection");
+                warn!(source, destination, %port, network, "connection refused by network policy");
             }
         }
     }
     warn!(
-        "no further refused connections are logged until the agent restarts; `overlay flows` lists them"
+        "too many refused connections, suppressing further messages; run `overlay flows` to list them"
     );
     std::future::pending::<()>().await;
 }
