@@ -148,7 +148,7 @@ fn the_script_for_iperf3_prints_its_ratios_and_leaves_nothing() {
     assert!(table.contains("The limit is"), "{table}");
     let share = table.split_once("before the runs, ebpf 0 % and direct ");
     let share = share.and_then(|(_, rest)| rest.split_once(' ')?.0.parse::<u8>().ok());
-    assert!(share.is_some_and(|it| it > 0), "{table}");
+    assert!(share.is_some_and(|it| it >= 90), "{table}");
     println!("{table}");
     scene.await_success(A, "test -z \"$(docker service ls --quiet)\"");
     for (place, before) in [A, B].into_iter().zip(before) {
