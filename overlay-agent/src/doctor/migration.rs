@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use overlay_api::types::Check;
-use overlay_docker::engine::EngineNetwork;
+use overlay_docker::{DOCKERS_DRIVER, engine::EngineNetwork};
 
 use super::warn;
 use crate::{
     agent::Agent,
-    migration::{DOCKERS_DRIVER, record, stands_in_for},
+    migration::{record, stands_in_for},
 };
 
 const NAME: &str = "migration";

@@ -24,8 +24,9 @@ pub(crate) struct End {
 /// What becomes of the containers that are no tasks.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Action {
+    /// Nothing. The report only says whether dockerd has the source.
     Look,
-    /// The same, and also looks for obstacles.
+    /// Nothing. The report has them, and the obstacles.
     Examine,
     Join,
     Leave,
@@ -37,7 +38,7 @@ pub(crate) struct Report {
     pub(crate) containers: Vec<PlainContainer>,
     /// The containers that the action has changed.
     pub(crate) changed: Vec<String>,
-    /// Whether its dockerd lists a network with the name of the source.
+    /// Whether its dockerd lists a network with the name of the source; only for [`Action::Look`].
     pub(crate) has_source: bool,
     /// What keeps the source from being moved, each with its remedy.
     pub(crate) obstacles: Vec<String>,

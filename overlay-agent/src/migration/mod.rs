@@ -22,8 +22,4 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::{
-    plan::plan,
-    route::{DOCKERS_DRIVER, stands_in_for},
-    step::step,
-};
+pub(crate) use self::{plan::plan, route::stands_in_for, step::step};

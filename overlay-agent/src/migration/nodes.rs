@@ -80,11 +80,12 @@ async fn act(agent: &Agent, action: Action, leg: &Leg) -> Result<Report, ApiErro
     }
     let engine = agent.docker.client.engine().await.map_err(unavailable)?;
     let (source, destination) = (&leg.source.name, &leg.destination.name);
-    let networks = engine.networks().await.map_err(unavailable)?.objects;
-    let mut report = Report {
-        has_source: networks.iter().any(|it| it.name == *source),
-        ..Report::default()
-    };
+    let mut report = Report::default();
+    if action == Action::Look {
+        let networks = engine.networks().await.map_err(unavailable)?.objects;
+        report.has_source = networks.iter().any(|it| it.name == *source);
+        return Ok(report);
+    }
     let listed = engine.containers_on(&[source, destination]).await;
     for container in listed.map_err(unavailable)? {
         if container.swarm_service.is_none() {

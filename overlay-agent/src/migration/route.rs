@@ -9,7 +9,7 @@ use overlay_api::{
 };
 use overlay_cluster::state::{ENCRYPTED, VNI, encrypted, normalise};
 use overlay_docker::{
-    DRIVER,
+    DOCKERS_DRIVER, DRIVER,
     engine::{NetworkSpec, WholeNetwork},
     is_our_driver,
 };
@@ -17,8 +17,6 @@ use overlay_model::{ClusterNetwork, ClusterView, spelling, subnet::overlap};
 use serde::{Deserialize, Serialize};
 
 use crate::agent::read_options;
-
-pub(crate) const DOCKERS_DRIVER: &str = "overlay";
 
 /// The label of a temporary network that has its [`Journal`].
 const JOURNAL: &str = "migration.overlay-ebpf";

@@ -172,14 +172,12 @@ impl Step<'_> {
                 ))));
             }
         }
-        let updates = self.survey.services().tidied(legs);
-        if legs.iter().all(|it| !it.is_first) && !updates.is_empty() {
-            return self
-                .update(
-                    "Finishing the services, without restarts".to_owned(),
-                    &updates,
-                )
-                .await;
+        if legs.iter().all(|it| !it.is_first) {
+            let updates = self.survey.services().tidied(legs);
+            if !updates.is_empty() {
+                let doing = "Finishing the services, without restarts".to_owned();
+                return self.update(doing, &updates).await;
+            }
         }
         for Leg { source, .. } in legs {
             match self.survey.engine.remove_network(&source.id).await {

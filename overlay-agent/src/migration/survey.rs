@@ -8,13 +8,14 @@ use std::{
 use ipnet::IpNet;
 use overlay_api::{ApiError, types::Migration};
 use overlay_cluster::state::ENCRYPTED;
-use overlay_docker::engine::{
-    Engine, EngineError, EngineTask, NetworkSpec, WholeNetwork, WholeService,
+use overlay_docker::{
+    DOCKERS_DRIVER,
+    engine::{Engine, EngineError, EngineTask, NetworkSpec, WholeNetwork, WholeService},
 };
 use overlay_model::{Member, chain, subnet::overlap};
 
 use super::{
-    route::{Context, DOCKERS_DRIVER, Route},
+    route::{Context, Route},
     services::Services,
 };
 use crate::agent::Agent;

@@ -13,6 +13,9 @@ pub mod plugin;
 /// The name of both drivers: `docker network create --driver NAME --ipam-driver NAME`.
 pub const DRIVER: &str = "overlay-ebpf";
 
+/// The name of Docker's own driver for networks between hosts.
+pub const DOCKERS_DRIVER: &str = "overlay";
+
 /// The option of a Docker network, and of its address driver, that names the network of the cluster.
 pub const NETWORK_OPTION: &str = "overlay.network";
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_cluster::state::ENCRYPTED;
 use overlay_docker::{
+    DOCKERS_DRIVER,
     engine::{EngineNetwork, EngineService},
     is_our_driver,
 };
@@ -11,9 +12,6 @@ use overlay_model::{ClusterView, policy::STACK};
 
 use super::plan::Survey;
 use crate::{docker::networks::search_rank, problems::Problem};
-
-/// The driver from which stacks move.
-const OVERLAY: &str = "overlay";
 
 /// The services that have a name on a network, by Docker's identifier of the network and the name.
 type Holders<'a> = BTreeMap<(&'a str, &'a str), Vec<&'a EngineService>>;
@@ -97,7 +95,7 @@ pub(super) fn half_moved(survey: &Survey) -> Vec<String> {
         let mut networks = ids.filter_map(|id| survey.listed.get(id));
         networks
             .clone()
-            .any(|it| it.driver == OVERLAY && !it.is_ingress)
+            .any(|it| it.driver == DOCKERS_DRIVER && !it.is_ingress)
             && networks.any(|it| is_our_driver(&it.driver))
     };
     let services = survey.services.objects.iter().filter(is_half_moved);
@@ -112,7 +110,7 @@ fn unencrypted(
     view: &ClusterView,
 ) -> Option<Problem> {
     let is_encrypted =
-        |it: &EngineNetwork| it.driver == OVERLAY && it.options.contains_key(ENCRYPTED);
+        |it: &EngineNetwork| it.driver == DOCKERS_DRIVER && it.options.contains_key(ENCRYPTED);
     let mut encrypted = networks.iter().filter(|(_, it)| is_encrypted(it));
     encrypted.find_map(|(old_id, old)| {
         let mut ours = survey.resolve(service.networks.keys(), view).into_iter();
