@@ -301,12 +301,13 @@ fn paths_are_tested_in_the_background() {
     let rules =
         "table inet cut { chain c { type filter hook input priority 0; udp dport 4789 drop; }; }";
     host.exec("nft", &[rules]).expect("a rule");
-    // The rule may come in the midst of a test, which then only misses its last packets.
-    eventually(NOTICED, "a whole test has failed", || {
-        let status = scene.swarm[0].overlay(&["status"]).expect("a status");
-        status.contains("blocked from a to b")
-    });
     await_path_problems(&scene.swarm[0], 1);
+    assert!(
+        scene.swarm[0]
+            .overlay(&["status"])
+            .expect("a status")
+            .contains("blocked from a to b")
+    );
 
     host.exec("nft", &["delete table inet cut"])
         .expect("no rule");

@@ -107,7 +107,14 @@ impl Paths {
                 &mut turn
             };
             if let Some(next) = usize::checked_rem(*count, nodes.len()) {
-                self.test(&view, nodes[next]).await;
+                // A path that breaks in the midst of a test seems to lose only some kinds of packets, so a second test names the fault.
+                let node = nodes[next];
+                let is_faulty = |found: Vec<Problem>| !found.is_empty();
+                if self.has_problem(node)
+                    || self.find_problems(&view, node).await.is_some_and(is_faulty)
+                {
+                    self.test(&view, node).await;
+                }
             }
             *count += 1;
         }
