@@ -15,7 +15,10 @@ use overlay_model::{
 };
 
 use super::Agent;
-use crate::member::{Access, claims_in, host_routes};
+use crate::{
+    member::{Access, claims_in, host_routes},
+    migration::followed_by,
+};
 
 impl Agent {
     /// The networks of the cluster, whether it has managers or is static.
@@ -105,6 +108,11 @@ impl Agent {
     ) -> Result<ClusterNetwork, ApiError> {
         let access = self.manager()?;
         let known = find_network(&access, &call.name)?;
+        if let Some(original) = followed_by(&known, &access.view.borrow()) {
+            let (name, original) = (&known.network.name, &original.network.name);
+            let error = format!("network {name} follows network {original} during its migration");
+            return Err(ApiError::conflict(error).with_help(format!("update {original} instead")));
+        }
         let network = known.id;
         let mut options = call.options;
         for direction in Direction::BOTH {

@@ -48,6 +48,10 @@ pub(super) fn network_rule(option: &str) -> Option<(&str, Direction)> {
     ))
 }
 
+pub(crate) fn is_network_rule(label: &str) -> bool {
+    option_of(label).and_then(network_rule).is_some()
+}
+
 /// Labels without the prefix that look like ours. [`Labels::read`] reports unknown labels with the prefix.
 pub(super) fn misspelt(labels: &BTreeMap<String, String>) -> Vec<Problem> {
     let others = labels.keys().filter(|label| !label.starts_with(PREFIX));

@@ -7,7 +7,7 @@ use std::{
 };
 
 use overlay_api::{ApiError, types::Check};
-use overlay_docker::{DRIVER, engine::Engine};
+use overlay_docker::{PLUGIN, engine::Engine};
 
 use super::{fail, failure, problems::DOCKER};
 use crate::agent::{Agent, docker::records::plugin_marker};
@@ -32,13 +32,12 @@ pub(super) async fn check(agent: &Agent) -> Option<Check> {
     if !plugin_marker(&settings.data_dir).exists() {
         return None;
     }
-    let plugin = format!("{DRIVER}:latest");
-    let asking = async |engine: Engine| engine.has_plugin(&plugin).await;
+    let asking = async |engine: Engine| engine.has_plugin(PLUGIN).await;
     let is_enabled = client.ask(TIMEOUT, asking).await?;
     (!is_enabled).then(|| {
         fail(
             DOCKER,
-            format!("the plugin {plugin} is disabled or was removed, so no task can start on networks of this driver here"),
+            format!("the plugin {PLUGIN} is disabled or was removed, so no task can start on networks of this driver here"),
             "run `overlay-agent enable-plugin`",
         )
     })

@@ -22,4 +22,8 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::{plan::plan, route::stands_in_for, step::step};
+pub(crate) use self::{
+    plan::plan,
+    route::{followed_by, stands_in_for},
+    step::step,
+};

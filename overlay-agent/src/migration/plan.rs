@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     agent::Agent,
+    docker::is_network_rule,
     member::migration::{Action, Leg, PlainContainer},
 };
 
@@ -239,7 +240,7 @@ fn of_service(service: &WholeService, change: Change) -> Vec<String> {
     let (name, labels) = (&service.spec.name, service.spec.all_labels());
     let ours = labels
         .iter()
-        .filter(|(label, _)| LABELS.contains(&label.as_str()));
+        .filter(|(label, _)| LABELS.contains(&label.as_str()) || is_network_rule(label));
     let effect =
         |(label, value)| change.effect(&format!("The label `{label}: {value}` of service {name}"));
     let clients = match change {

@@ -9,7 +9,7 @@ use overlay_api::{
 };
 use overlay_cluster::state::{ENCRYPTED, VNI, encrypted, normalise};
 use overlay_docker::{
-    DOCKERS_DRIVER, DRIVER,
+    DOCKERS_DRIVER, DRIVER, PLUGIN,
     engine::{NetworkSpec, WholeNetwork},
     is_our_driver,
 };
@@ -41,6 +41,18 @@ pub(crate) fn stands_in_for(labels: &BTreeMap<String, String>) -> Option<String>
     Some(journal(labels)?.from.name)
 }
 
+/// The network whose changeable options, such as its policy, a temporary one follows. While there is none, it keeps them itself.
+pub(crate) fn followed_by<'a>(
+    temporary: &ClusterNetwork,
+    view: &'a ClusterView,
+) -> Option<&'a ClusterNetwork> {
+    let found = journal(&temporary.labels)?.from;
+    // The cluster keeps a network for a while after Docker has removed it, so it may still have one of an earlier migration.
+    let is_current =
+        |it: &&ClusterNetwork| is_our_driver(&found.driver) || it.created > temporary.created;
+    view.network(&found.name).filter(is_current)
+}
+
 pub(super) fn temporary_name(network: &str) -> String {
     let name = network.chars().take(LONGEST_NAME - ENDING.len());
     name.chain(ENDING.chars()).collect()
@@ -62,6 +74,8 @@ pub(super) struct Context<'a> {
 pub(super) struct Route {
     journal: Journal,
     pub(super) wanted: NetworkSpec,
+    /// Whether the network that was found is the wanted one.
+    is_unchanged: bool,
     /// The network that has the name now.
     pub(super) named: Option<WholeNetwork>,
     pub(super) temporary: Option<WholeNetwork>,
@@ -79,7 +93,7 @@ impl Route {
             let journal = journal(&it.spec.labels).filter(|it| it.from.name == name)?;
             Some((it, journal))
         });
-        let (journal, wanted) = if let Some((_, journal)) = &begun {
+        let (journal, mut wanted) = if let Some((_, journal)) = &begun {
             (journal.clone(), resumed(journal, call)?)
         } else {
             let missing = || ApiError::not_found(format!("Docker has no network named {name}"));
@@ -90,7 +104,21 @@ impl Route {
             let wanted = to.clone();
             (Journal { found, from, to }, wanted)
         };
+        let is_unchanged = wanted == journal.from;
+        // The journal has the policy of its first day.
+        let original = named.map_or(&journal.from, |it| &it.spec);
+        let specs = [original]
+            .into_iter()
+            .chain(begun.iter().map(|it| &it.0.spec));
+        let known = specs
+            .filter(|it| is_our_driver(&it.driver))
+            .find_map(|it| context.view.network(&it.name));
+        if let Some(known) = known {
+            check_options(call, known)?;
+            take_changeable(&mut wanted, known);
+        }
         Ok(Self {
+            is_unchanged,
             journal,
             wanted,
             named: named.cloned(),
@@ -111,7 +139,7 @@ impl Route {
     pub(super) fn has_final_network(&self) -> bool {
         self.named.as_ref().is_some_and(|it| {
             if it.id == self.journal.found {
-                self.wanted == self.journal.from
+                self.is_unchanged
             } else {
                 it.spec.driver == self.wanted.driver
             }
@@ -179,17 +207,35 @@ fn as_it_works(mut spec: NetworkSpec, context: Context<'_>) -> NetworkSpec {
         spec.options.contains_key(ENCRYPTED) || context.encrypts_by_default
     } else if let Some(known) = context.view.network(&spec.name) {
         spelling::adopt_labels(&mut spec.options, &mut spec.labels);
-        let is_changeable = |key: &str| ClusterNetwork::is_changeable(key);
-        spec.options.retain(|key, _| !is_changeable(key));
-        let present = known.options.clone().into_iter();
-        spec.options
-            .extend(present.filter(|(key, _)| is_changeable(key)));
+        take_changeable(&mut spec, known);
         known.encrypted
     } else {
         encrypted(&spec.options).unwrap_or(true)
     };
     set_encrypted(&mut spec, is_encrypted);
     spec
+}
+
+fn take_changeable(spec: &mut NetworkSpec, known: &ClusterNetwork) {
+    spec.options
+        .retain(|key, _| !ClusterNetwork::is_changeable(key));
+    let present = known.options.clone().into_iter();
+    spec.options
+        .extend(present.filter(|(key, _)| ClusterNetwork::is_changeable(key)));
+}
+
+/// A network of this driver keeps its changeable options, so a migration cannot set them.
+fn check_options(call: &Migration, known: &ClusterNetwork) -> Result<(), ApiError> {
+    let name = &known.network.name;
+    for (option, mut value) in call.options.clone() {
+        normalise(&option, &mut value);
+        if ClusterNetwork::is_changeable(&option) && known.options.get(&option) != Some(&value) {
+            let error = format!("the option {option} of network {name} needs no migration");
+            let help = format!("run `overlay network update --opt {option}=VALUE {name}`");
+            return Err(ApiError::bad_request(error).with_help(help));
+        }
+    }
+    Ok(())
 }
 
 fn set_encrypted(spec: &mut NetworkSpec, is_encrypted: bool) {
@@ -203,7 +249,7 @@ fn changed(mut spec: NetworkSpec, call: &Migration) -> Result<NetworkSpec, ApiEr
     if call.back {
         DOCKERS_DRIVER.clone_into(&mut spec.driver);
     } else if !is_our_driver(&spec.driver) {
-        spec.driver = format!("{DRIVER}:latest");
+        PLUGIN.clone_into(&mut spec.driver);
     }
     for (option, mut value) in call.options.clone() {
         normalise(&option, &mut value);

@@ -8,7 +8,7 @@ use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use overlay_config::Settings;
-use overlay_docker::{DRIVER, is_our_driver, link};
+use overlay_docker::{DRIVER, PLUGIN, is_our_driver, link};
 use overlay_model::chain;
 use serde_json::{Value, json};
 use tracing::warn;
@@ -57,7 +57,6 @@ pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<bool>
     if let Err(refusal) = check_engine(&docker(&["version", "--format={{.Server.Version}}"])?) {
         bail!("{}; {}", refusal.error, refusal.help.unwrap_or_default());
     }
-    let name = format!("{DRIVER}:latest");
     let mut config: Value = serde_json::from_str(CONFIG)?;
     if let Some(entrypoint) = config["entrypoint"].as_array_mut() {
         entrypoint.push(json!(settings.docker.driver));
@@ -89,17 +88,17 @@ pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<bool>
     }
 
     let plugins = docker(&["plugin", "ls", "--format={{.Name}}"])?;
-    let mut is_installed = plugins.lines().any(|plugin| plugin == name);
+    let mut is_installed = plugins.lines().any(|plugin| plugin == PLUGIN);
     if is_installed {
         let entrypoint = docker(&[
             "plugin",
             "inspect",
             "--format={{json .Config.Entrypoint}}",
-            &name,
+            PLUGIN,
         ])?;
         if serde_json::from_str::<Value>(&entrypoint)? != config["entrypoint"] {
             report("removing the earlier plugin; traffic continues");
-            docker(&["plugin", "rm", "--force", &name])?;
+            docker(&["plugin", "rm", "--force", PLUGIN])?;
             is_installed = false;
         }
     }
@@ -120,15 +119,17 @@ pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<bool>
         let directory = settings.run_dir.join("plugin");
         lay_out(&directory, &config)
             .with_context(|| format!("could not write {}", directory.display()))?;
-        docker(&["plugin", "create", &name, &directory.to_string_lossy()])?;
+        docker(&["plugin", "create", PLUGIN, &directory.to_string_lossy()])?;
         fs::remove_dir_all(&directory)
             .with_context(|| format!("could not remove {}", directory.display()))?;
     }
-    let is_off = docker(&["plugin", "inspect", "--format={{.Enabled}}", &name])? != "true";
+    let is_off = docker(&["plugin", "inspect", "--format={{.Enabled}}", PLUGIN])? != "true";
     if is_off {
-        docker(&["plugin", "enable", &name])?;
+        docker(&["plugin", "enable", PLUGIN])?;
     }
-    report(&format!("Docker's swarm can use the network driver {name}"));
+    report(&format!(
+        "Docker's swarm can use the network driver {PLUGIN}"
+    ));
     Ok(needs_restart || is_off)
 }
 
@@ -136,9 +137,8 @@ pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<bool>
 pub fn disable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
     let _turn = take_turn(settings, report)?;
     let docker = |arguments: &[&str]| docker(settings, arguments);
-    let name = format!("{DRIVER}:latest");
     let plugins = docker(&["plugin", "ls", "--format={{.Name}}"])?;
-    if plugins.lines().any(|plugin| plugin == name) {
+    if plugins.lines().any(|plugin| plugin == PLUGIN) {
         // Without a leader, a manager leaves the swarm's networks out of its list.
         if docker(&["info", "--format={{.Swarm.ControlAvailable}}"])? == "true" {
             docker(&["node", "ls", "--quiet"])
@@ -156,11 +156,11 @@ pub fn disable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> 
         );
         ensure!(
             used.is_empty(),
-            "the driver {name} is in use by these networks: {}; remove them first, or on a worker, their containers",
+            "the driver {PLUGIN} is in use by these networks: {}; remove them first, or on a worker, their containers",
             used.join(", ")
         );
         report("removing the plugin");
-        docker(&["plugin", "rm", "--force", &name])?;
+        docker(&["plugin", "rm", "--force", PLUGIN])?;
     }
     if is_enabled(&settings.data_dir) {
         report("restarting the agent as the driver for networks of this host");
@@ -168,7 +168,7 @@ pub fn disable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> 
         run("systemctl", &["restart", UNIT])?;
     }
     report(&format!(
-        "Docker's swarm cannot use the network driver {name} on this host"
+        "Docker's swarm cannot use the network driver {PLUGIN} on this host"
     ));
     Ok(())
 }

@@ -176,7 +176,7 @@ fn a_migration_is_refused_in_time_and_outlasts_failures() {
     scene.sh(A, &format!(
         "docker network create --driver overlay --attachable --opt allow-from=any one; docker network create --driver overlay --attachable two
         {SERVICE} --name app --network one --network two --update-monitor 1ms --constraint node.hostname==b {check} \
-            --label overlay.allow-to=none box:1"
+            --label overlay.allow-to=none --label overlay.network.one.allow-to=any box:1"
     ));
     scene.await_success(A, "docker service ls | grep 1/1");
     let before = (scene.specifications(), scene.network_says("one", "{{.Id}}"));
@@ -201,7 +201,7 @@ fn a_migration_is_refused_in_time_and_outlasts_failures() {
         until grep -qs Moving /root/said; do sleep 0.1; done
         kill -HUP $run; systemctl restart docker overlay-agent; wait $run || { cat /root/said >&2; exit 1; }",
     );
-    scene.sh(A, "overlay network update --opt allow-from=stack one");
+    a_policy_changes_during_a_migration(&scene);
     let report = scene.sh(
         A,
         "overlay migrate --yes --fast --subnet 10.64.0.0/16 --opt multicast --format json one",
@@ -217,7 +217,7 @@ fn a_migration_is_refused_in_time_and_outlasts_failures() {
     );
     assert_eq!(
         settings,
-        format!("{OURS} 10.64.0.0/16 map[allow-from:stack multicast:]")
+        format!("{OURS} 10.64.0.0/16 map[allow-from:stack allow-to:any multicast:]")
     );
     assert_eq!(scene.specifications(), before.0);
     scene.await_success(B, "overlay endpoint ls | grep 'app.*10.64.0'");
@@ -226,8 +226,17 @@ fn a_migration_is_refused_in_time_and_outlasts_failures() {
     for policy in [
         "`allow-from: stack` of network one lapses",
         "`overlay.allow-to: none` of service app lapses",
+        "`overlay.network.one.allow-to: any` of service app lapses",
     ] {
         assert!(plan.contains(policy), "{plan}");
+    }
+    // The list is still the label's, which may therefore widen it.
+    for list in ["none", "stack"] {
+        scene.sh(A, &format!("docker service update --detach --no-resolve-image --label-add overlay.network.one.allow-to={list} app"));
+        scene.await_success(
+            A,
+            &format!("overlay network inspect one | grep '\"allow-to\": \"{list}\"'"),
+        );
     }
     scene.sh(B, "docker restart both; test $(overlay endpoint ls | grep -c both) = 2; docker rm --force both");
     scene.sh(A, "docker service rm app");
@@ -235,6 +244,30 @@ fn a_migration_is_refused_in_time_and_outlasts_failures() {
     scene.await_success(A, "docker network create --driver overlay two");
     scene.await_success(A, "overlay doctor | grep 'network two was migrated, but'");
     scene.sh(A, "overlay migrate --back two; overlay migrate --back --yes one; ! docker config inspect overlay-ebpf-migrated");
+}
+
+/// It ends with `allow-from: stack`, and leaves the rest of the migration to the next run.
+fn a_policy_changes_during_a_migration(scene: &Scene) {
+    scene.assert_refused(
+        A,
+        "--yes --opt allow-from=none one",
+        "overlay network update",
+    );
+    scene.sh(
+        A,
+        "overlay migrate --yes --fast --subnet 10.64.0.0/16 --opt multicast one >/root/said 2>&1 & run=$!
+        until grep -qs Moving /root/said; do sleep 0.1; done; kill -KILL $run",
+    );
+    let update = "overlay network update --opt allow-from=stack";
+    scene.await_success(
+        A,
+        &format!("{update} one--migrating 2>&1 | grep 'update one instead'"),
+    );
+    scene.sh(A, &format!("{update} one"));
+    scene.await_success(
+        A,
+        "overlay network inspect one--migrating | grep '\"allow-from\": \"stack\"'",
+    );
 }
 
 fn obstacles_are_named(scene: &Scene) {

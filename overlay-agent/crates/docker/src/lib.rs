@@ -13,6 +13,9 @@ pub mod plugin;
 /// The name of both drivers: `docker network create --driver NAME --ipam-driver NAME`.
 pub const DRIVER: &str = "overlay-ebpf";
 
+/// The name of the plugin, and so of the driver in Docker Swarm.
+pub const PLUGIN: &str = "overlay-ebpf:latest";
+
 /// The name of Docker's own driver for networks between hosts.
 pub const DOCKERS_DRIVER: &str = "overlay";
 

@@ -6,7 +6,7 @@ use std::{convert::Infallible, time::Duration};
 
 use overlay_api::ApiError;
 use overlay_docker::{
-    DRIVER,
+    PLUGIN,
     engine::{Engine, EngineError, EngineNetwork},
     link,
     message::CreateNetwork,
@@ -87,8 +87,7 @@ async fn restart_for_plugin(agent: &Agent, engine: &Engine) {
     let settings = &agent.settings;
     // The next agent finds the link, too, so this works on a full disk.
     if !link::leads_to(&settings.docker.driver).unwrap_or(false) {
-        let plugin = format!("{DRIVER}:latest");
-        if !matches!(engine.has_plugin(&plugin).await, Ok(true)) {
+        if !matches!(engine.has_plugin(PLUGIN).await, Ok(true)) {
             return;
         }
         if let Err(error) = write_plugin_marker(&settings.data_dir) {

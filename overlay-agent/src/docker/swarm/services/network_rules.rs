@@ -2,6 +2,10 @@
 //!
 //! A label may replace a list that the same service has set, and give a network its first one. Any other list it may only narrow. Without
 //! the label the list stays, so that removing a proxy opens nothing.
+//!
+//! The temporary network of a migration has the lists of the network for which it stands in.
+
+use std::collections::BTreeMap;
 
 use overlay_cluster::state::{Change, ServiceEdit};
 use overlay_docker::engine::EngineService;
@@ -18,10 +22,14 @@ use crate::{
         service_steps::Step,
         translation::service_id,
     },
+    migration::{followed_by, stands_in_for},
     problems::Problem,
 };
 
 pub(super) fn extend(plan: &mut Plan, survey: &Survey, view: &ClusterView) {
+    let temporaries = view.networks.values();
+    plan.steps
+        .extend(temporaries.filter_map(|it| following(it, view)));
     for service in &survey.services.objects {
         let Some(known) = view.services.get(&service_id(&service.id)) else {
             continue;
@@ -47,6 +55,29 @@ pub(super) fn extend(plan: &mut Plan, survey: &Survey, view: &ClusterView) {
     }
 }
 
+fn following(temporary: &ClusterNetwork, view: &ClusterView) -> Option<Step> {
+    let (own, wanted) = (&temporary.options, &followed_by(temporary, view)?.options);
+    let keys = own.keys().chain(wanted.keys());
+    let options: BTreeMap<_, _> = keys
+        .filter(|key| ClusterNetwork::is_changeable(key) && own.get(*key) != wanted.get(*key))
+        .map(|key| (key.clone(), wanted.get(key).cloned()))
+        .collect();
+    let name = &temporary.network.name;
+    (!options.is_empty()).then(|| Step {
+        service: name.clone(),
+        action: format!("update the options of network {name}"),
+        change: Change::UpdateNetwork {
+            network: temporary.id,
+            options,
+        },
+    })
+}
+
+/// The name by which labels know a network, before, during and after a migration.
+fn lasting_name(network: &ClusterNetwork) -> String {
+    stands_in_for(&network.labels).unwrap_or_else(|| network.network.name.clone())
+}
+
 /// A stack's network also has its short name.
 fn network_of<'a>(
     survey: &Survey,
@@ -57,12 +88,8 @@ fn network_of<'a>(
     let networks = survey.resolve(service.networks.keys(), view);
     let in_stack = service.labels.get(STACK).map(|it| format!("{it}_{name}"));
     let mut names = [name].into_iter().chain(in_stack.as_deref());
-    names.find_map(|name| {
-        networks
-            .values()
-            .copied()
-            .find(|it| it.network.name == name)
-    })
+    let known = names.find_map(|name| networks.values().find(|it| lasting_name(it) == name))?;
+    Some(followed_by(known, view).unwrap_or(known))
 }
 
 fn steps(
@@ -80,7 +107,7 @@ fn steps(
     let record = format!(
         "{}.set.{}.{key}",
         ClusterService::OF_DOCKER,
-        network.network.vni
+        lasting_name(network)
     );
     let other = present.filter(|it| service.labels.get(&record) != Some(it));
     if let Some(other) = other.filter(|it| !is_within(&list, it)) {
