@@ -1,7 +1,7 @@
 //! Builds an earlier release for the upgrade tests.
 
 use std::{
-    env, fs,
+    env,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -11,7 +11,7 @@ use overlay_tests::{Binaries, binaries};
 
 use crate::{
     build::ToolOptions,
-    docker_plugin,
+    docker_plugin, files,
     package::{self, Packages},
     process, workspace,
 };
@@ -26,9 +26,6 @@ pub(super) const OUTDATED: &str = "a55b46cd";
 pub(super) const WITH_DOCKER: &str = "release::udp_services";
 
 const RELEASES: &str = "releases";
-
-/// The linker for eBPF programs, below `target`. All releases share it, because it takes long to build.
-const LINKER: &str = "tools/bin/bpf-linker";
 
 /// The directory with the programs of `commit`. They are built once; programs that the environment names are used
 /// directly.
@@ -47,18 +44,30 @@ pub(super) fn programs(commit: &str) -> Result<PathBuf> {
     if Binaries::within(&built).is_ok() {
         return Ok(built);
     }
-    share_linker(&source)?;
-    let mut cargo = workspace::cargo();
-    cargo
-        .current_dir(&source)
-        .args(["xtask", "build"])
-        // The tests need its behaviour and its formats, and not its speed. Optimised, it takes three times as long to build.
-        .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0")
-        .env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16")
-        .env("CARGO_PROFILE_RELEASE_LTO", "off")
-        .env_remove("CARGO_TARGET_DIR");
-    process::step(&format!("building release {commit}"), cargo)?;
-    Binaries::within(&built)?;
+    // The releases share the builds of their dependencies.
+    let shared = workspace::target_dir(RELEASES).join("build");
+    let cargo = |arguments: &[&str]| {
+        let mut cargo = workspace::cargo();
+        cargo
+            .current_dir(&source)
+            .args(arguments)
+            .args(["--release", "--locked"])
+            // The tests need its behaviour and its formats, and not its speed. Optimised, it takes three times as long to build.
+            .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0")
+            .env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16")
+            .env("CARGO_PROFILE_RELEASE_LTO", "off")
+            .env("CARGO_TARGET_DIR", &shared);
+        cargo
+    };
+    // Cargo could not tell two commits of one version apart.
+    process::output(cargo(&["clean", "--workspace"]))?;
+    let build = cargo(&["build", "--package=overlay-agent"]);
+    process::step(&format!("building release {commit}"), build)?;
+    let Binaries { agent, cli } = Binaries::within(&shared.join("release"))?;
+    files::make_once(&built, |fresh| {
+        files::copy(&agent, &fresh.join("overlay-agent"))?;
+        files::copy(&cli, &fresh.join("overlay"))
+    })?;
     Ok(built)
 }
 
@@ -107,19 +116,4 @@ fn check_out(name: &str, directory: &Path) -> Result<()> {
         .arg(directory)
         .arg(name);
     process::step("checking out the earlier release", git)
-}
-
-fn share_linker(source: &Path) -> Result<()> {
-    let ours = workspace::target_dir(LINKER);
-    let theirs = source.join("target").join(LINKER);
-    if theirs.exists() || !ours.exists() {
-        return Ok(());
-    }
-    let directory = theirs
-        .parent()
-        .context("the linker's path has no parent directory")?;
-    fs::create_dir_all(directory)
-        .with_context(|| format!("could not create {}", directory.display()))?;
-    fs::copy(&ours, &theirs).with_context(|| format!("could not write {}", theirs.display()))?;
-    Ok(())
 }
