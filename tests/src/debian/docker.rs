@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 
-use super::Hosts;
+use super::{Hosts, imported::Imported};
 use crate::{Binaries, process};
 
 /// The image of every container.
@@ -90,10 +90,21 @@ impl Hosts {
             self.sh(place, &move_containerd)?;
         }
         self.configure_docker(place, store, false)?;
-        self.sh(place, SET_UP_DOCKER)?;
         let program = format!("CMD {}", serde_json::json!(program));
+        let [_, data] = self.disks(place);
+        let imported = Imported::of(&self.shared("box.tar"), &program)?;
+        let is_classic = store == ImageStore::Classic;
+        let has_image = is_classic && imported.restore(&data)?;
+        self.sh(place, SET_UP_DOCKER)?;
+        if has_image {
+            return Ok(());
+        }
         let mut import = self[place].command(&["docker", "import", "--change", &program]);
-        process::run(import.args(["/share/box.tar", IMAGE])).map(drop)
+        process::run(import.args(["/share/box.tar", IMAGE]))?;
+        if is_classic {
+            imported.keep(&data)?;
+        }
+        Ok(())
     }
 
     /// Fails if a host's dockerd has panicked, or could not bind a port.

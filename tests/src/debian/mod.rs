@@ -2,6 +2,7 @@
 
 pub mod docker;
 mod hosts;
+mod imported;
 pub mod shared;
 pub mod wear;
 
