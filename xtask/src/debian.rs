@@ -147,6 +147,31 @@ impl RootfsBuilder {
         self.hosts_with("apps", "trixie", &packages, units)
     }
 
+    /// The directory of a server with its own kernel, on which everything starts by itself.
+    pub(crate) fn machine(self) -> Result<PathBuf> {
+        let packages = [
+            "apparmor",
+            "busybox-static",
+            "docker.io",
+            "docker-cli",
+            "iptables",
+            "kmod",
+            "linux-image-cloud-amd64",
+            "openssh-server",
+            "tiny-initramfs",
+            "udev",
+            "util-linux-extra",
+            "ufw",
+        ];
+        let set_up = include_str!("machine.sh");
+        let options = [
+            "--variant=minbase".to_owned(),
+            format!("--customize-hook=chroot \"$1\" sh -e <<'END'\n{set_up}END"),
+        ];
+        let packages = [&HOST_PACKAGES[..], &packages].concat();
+        self.make("machine", DEFAULT_RELEASE, &packages, &options)
+    }
+
     /// The files of containers, for `docker import`.
     pub(crate) fn image(self) -> Result<PathBuf> {
         let mut options = vec!["--variant=essential".to_owned()];

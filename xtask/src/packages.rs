@@ -18,7 +18,7 @@ use overlay_tests::tools;
 use crate::process;
 
 /// The packages of `demo` and `test`, each with a program that shows on any distribution that it is there.
-const PROGRAMS: [(&str, &str); 25] = [
+const PROGRAMS: [(&str, &str); 27] = [
     ("bind9-dnsutils", "dig"),
     ("binutils", "strip"),
     ("bpftool", "bpftool"),
@@ -26,6 +26,7 @@ const PROGRAMS: [(&str, &str); 25] = [
     ("curl", "curl"),
     ("cyclonedds-tools", "ddsperf"),
     ("dnsmasq-base", "dnsmasq"),
+    ("e2fsprogs", "mke2fs"),
     ("ethtool", "ethtool"),
     ("iperf3", "iperf3"),
     ("iproute2", "tc"),
@@ -36,6 +37,7 @@ const PROGRAMS: [(&str, &str); 25] = [
     ("musl-dev", "musl-gcc"),
     ("nftables", "nft"),
     ("nginx", "nginx"),
+    ("openssh-client", "ssh"),
     ("procps", "ps"),
     ("promtool", "promtool"),
     ("python3-minimal", "python3"),

@@ -19,6 +19,7 @@ mod gateway;
 mod guarding;
 mod harmless;
 mod host;
+mod machine;
 mod manual;
 mod mesh;
 mod migration;

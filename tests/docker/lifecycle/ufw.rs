@@ -9,7 +9,7 @@ use crate::{
     documents::{Document, package},
 };
 
-const ALLOW: &str = "ufw allow from 192.0.2.0/24 to any app overlay";
+pub(super) const ALLOW: &str = "ufw allow from 192.0.2.0/24 to any app overlay";
 
 const SETUP: &str = "overlay setup";
 

@@ -3,6 +3,7 @@
 pub mod docker;
 mod hosts;
 mod imported;
+pub mod machine;
 pub mod shared;
 pub mod wear;
 

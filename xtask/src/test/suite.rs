@@ -187,6 +187,7 @@ impl Suite {
                     "lifecycle",
                     &[
                         "documents::",
+                        "machine::",
                         "migration::a_network_behind_traefik",
                         "proxy::",
                         "earlier_plugin::",
@@ -204,6 +205,7 @@ impl Suite {
                     &[
                         "apps::",
                         "documents::",
+                        "machine::",
                         "migration::a_network_behind_traefik",
                         "proxy::",
                         "earlier_plugin::",
@@ -231,8 +233,10 @@ impl Suite {
             RootfsBuilder(install).hosts_with_docker(debian::OLD_RELEASE)?;
         }
         if let Self::Package = self {
-            packages::ensure(&["lintian", "rpmlint"], install)?;
+            let tools = ["e2fsprogs", "lintian", "openssh-client", "rpmlint"];
+            packages::ensure(&tools, install)?;
             RootfsBuilder(install).hosts()?;
+            machine(install)?;
         }
         if let Self::Firewalls = self {
             packages::ensure(&["binutils", "rpm"], install)?;
@@ -386,6 +390,7 @@ fn packaged(settings: &Settings<'_>) -> Result<Vec<(&'static str, PathBuf)>> {
         ("OVERLAY_FORMER_PLUGIN", upgrade::plugin(from, tooling)?),
         (binaries::FORMER, upgrade::programs(from)?),
         (TREE, RootfsBuilder(tooling.install()).hosts()?),
+        ("OVERLAY_MACHINE", machine(tooling.install())?),
     ]);
     for program @ [variable, ..] in conda::PROGRAMS {
         match conda::program(program, tooling.install()) {
@@ -395,6 +400,15 @@ fn packaged(settings: &Settings<'_>) -> Result<Vec<(&'static str, PathBuf)>> {
         }
     }
     Ok(files)
+}
+
+/// The script that starts a whole machine.
+fn machine(install: Install) -> Result<PathBuf> {
+    let debian = RootfsBuilder(install);
+    vm::starter(
+        [&debian.machine()?, &debian.hosts_with_ufw()?],
+        guests::WITH_ESP,
+    )
 }
 
 /// What hosts with Docker are made of.

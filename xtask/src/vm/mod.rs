@@ -3,6 +3,7 @@
 
 mod accelerator;
 mod cpio;
+mod disk;
 mod initramfs;
 mod kernel;
 mod qemu;
@@ -16,7 +17,7 @@ use std::{env, ffi::OsString, path::PathBuf, process::ExitCode, time::Duration};
 use anyhow::{Context as _, Result, ensure};
 
 use self::{accelerator::Accelerator, kernel::Kernel, tools::Tools};
-pub(crate) use self::{kernel::NEWEST, version::pieces as version_pieces};
+pub(crate) use self::{disk::starter, kernel::NEWEST, version::pieces as version_pieces};
 use crate::{architecture::Architecture, archive::Archive, workspace};
 
 /// The directory of kernels and tools.

@@ -279,6 +279,33 @@ fn command(
     command
 }
 
+/// The options of a machine with one processor, which boots the file `kernel` of a directory, with these files as `/dev/nvme0n1` and
+/// `/dev/vda`. Debian's kernel for clouds reads the first without an initramfs.
+pub(super) fn add_disks(
+    command: &mut Command,
+    accelerator: Accelerator,
+    directory: &Path,
+    disks: [&str; 2],
+) {
+    let processor = match accelerator {
+        Accelerator::Kvm => KVM.to_owned(),
+        // Without large vector registers, systemd boots a quarter faster.
+        Accelerator::Emulator => format!("{COUNTING},-xsave,-avx,-avx2,-pku"),
+    };
+    command
+        .args(["-nodefaults", "-display", "none", "-m", "4G"])
+        .args(processor.split(' '))
+        .args(["-device", "virtio-rng-pci", "-kernel"])
+        .arg(directory.join("kernel"));
+    for (disk, device) in disks.into_iter().zip(["nvme,serial=1", "virtio-blk-pci"]) {
+        let options = format!("if=none,id={disk},format=raw,snapshot=on,file=");
+        command
+            .arg("-drive")
+            .arg(value(&options, &directory.join(disk), ""))
+            .args(["-device", &format!("{device},drive={disk}")]);
+    }
+}
+
 fn add_card(command: &mut Command, (end, mac): (&str, &str), other: &str) {
     command
         .arg("-netdev")

@@ -47,6 +47,15 @@ pub(super) fn script(guest: &Guest) -> Vec<u8> {
     script
 }
 
+/// A script of one command, which also gets the script's arguments.
+pub(super) fn passing_arguments(words: &[&OsStr]) -> Vec<u8> {
+    let mut script = Vec::new();
+    line(&mut script, words);
+    script.pop();
+    script.extend_from_slice(b" \"$@\"\n");
+    script
+}
+
 fn line(script: &mut Vec<u8>, words: &[&OsStr]) {
     for (number, word) in words.iter().enumerate() {
         if number > 0 {
