@@ -185,8 +185,9 @@ fn a_server_upgrades_migrates_reboots_and_uninstalls() {
     servers.sh(A, "apt install ./former.deb; overlay-agent enable-plugin");
     let early = stack(8081, "a", "driver: 'overlay-ebpf:latest',");
     servers.sh(A, &format!("{early}\n{deploy} early"));
+    let port = servers.answering(A, 8081);
     servers.await_success(A, &request("early"));
-    let load = servers.answering(A, 8081).load(1, Duration::from_secs(1));
+    let load = port.load(1, Duration::from_secs(1));
 
     servers.begin("the README: an upgrade of the manager, and a new worker");
     for place in [A, B] {

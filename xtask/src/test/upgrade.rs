@@ -61,8 +61,8 @@ pub(super) fn programs(commit: &str) -> Result<PathBuf> {
     };
     // Cargo could not tell two commits of one version apart.
     process::output(cargo(&["clean", "--workspace"]))?;
-    let build = cargo(&["build", "--package=overlay-agent"]);
-    process::step(&format!("building release {commit}"), build)?;
+    let building = cargo(&["build", "--package=overlay-agent"]);
+    process::step(&format!("building release {commit}"), building)?;
     let Binaries { agent, cli } = Binaries::within(&shared.join("release"))?;
     files::make_once(&built, |fresh| {
         files::copy(&agent, &fresh.join("overlay-agent"))?;
