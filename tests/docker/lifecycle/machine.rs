@@ -173,7 +173,7 @@ fn a_server_upgrades_migrates_reboots_and_uninstalls() {
     servers.sh(A, &format!("{}\n{deploy} shop", stack(8080, "b", "")));
     servers.assert_shop_works_on("overlay");
     println!(
-        "note: the whole machines had {}",
+        "note: the whole machine had {}",
         servers.sh(
             A,
             "docker info --format 'Linux {{.KernelVersion}} and Docker {{.ServerVersion}}'"

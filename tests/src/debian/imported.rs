@@ -1,4 +1,4 @@
-//! The files of Docker's classic store after the import of an image. An import takes seven times as long as a copy of them.
+//! The files of Docker's classic store after the import of an image. Hosts copy them, because an import costs seconds of processor time.
 
 use std::{
     fs::{self, File},

@@ -289,7 +289,7 @@ pub(super) fn add_disks(
 ) {
     let processor = match accelerator {
         Accelerator::Kvm => KVM.to_owned(),
-        // Without large vector registers, systemd boots a quarter faster.
+        // Large vector registers are costly to emulate.
         Accelerator::Emulator => format!("{COUNTING},-xsave,-avx,-avx2,-pku"),
     };
     command
