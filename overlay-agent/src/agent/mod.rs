@@ -7,6 +7,7 @@ mod names;
 mod networks;
 pub(crate) mod refusals_log;
 pub(crate) mod task_networks;
+pub(crate) mod temporary_network;
 
 use std::{sync::Arc, time::Instant};
 

@@ -14,11 +14,8 @@ use overlay_model::{
     ClusterNetwork, ClusterService, NetworkId, NodeId, SHORT_ID, policy::Direction, spelling,
 };
 
-use super::Agent;
-use crate::{
-    member::{Access, claims_in, host_routes},
-    migration::followed_by,
-};
+use super::{Agent, temporary_network::followed_by};
+use crate::member::{Access, claims_in, host_routes};
 
 impl Agent {
     /// The networks of the cluster, whether it has managers or is static.

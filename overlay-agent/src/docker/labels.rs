@@ -4,8 +4,11 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use overlay_config::parse_duration;
 use overlay_model::{
-    Balance, ClusterService, PortSpec, PublishMode, SourceCheck, is_name, policy::Direction,
-    publish, rule, spelling::likely_label, typed,
+    Balance, ClusterService, PortSpec, PublishMode, SourceCheck, is_name,
+    policy::{Direction, network_rule},
+    publish, rule,
+    spelling::likely_label,
+    typed,
 };
 
 use crate::problems::Problem;
@@ -37,19 +40,6 @@ pub(super) fn option_of(label: &str) -> Option<&str> {
     label
         .strip_prefix(PREFIX)
         .filter(|_| !others.contains(&label))
-}
-
-/// The network and the list that an option such as `network.NAME.allow-from` sets.
-pub(super) fn network_rule(option: &str) -> Option<(&str, Direction)> {
-    let (name, key) = option.strip_prefix("network.")?.rsplit_once('.')?;
-    Some((
-        name,
-        Direction::BOTH.into_iter().find(|it| it.key() == key)?,
-    ))
-}
-
-pub(crate) fn is_network_rule(label: &str) -> bool {
-    option_of(label).and_then(network_rule).is_some()
 }
 
 /// Labels without the prefix that look like ours. [`Labels::read`] reports unknown labels with the prefix.
@@ -124,7 +114,7 @@ impl Labels {
                 self.drain_s = Some(seconds);
                 return Ok(());
             }
-            _ if network_rule(option).is_some() => {
+            _ if network_rule(&format!("{PREFIX}{option}")).is_some() => {
                 return rule::parse(value).map(drop);
             }
             "group" => {

@@ -37,7 +37,6 @@ use self::{
     waiting::Patience,
 };
 pub(crate) use self::{
-    labels::is_network_rule,
     socket::{inherited as inherited_socket, try_listen},
     swarm::yield_to_other_agent,
     waiting::CANNOT_START,

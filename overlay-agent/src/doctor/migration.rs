@@ -7,8 +7,8 @@ use overlay_docker::{DOCKERS_DRIVER, engine::EngineNetwork};
 
 use super::warn;
 use crate::{
-    agent::Agent,
-    migration::{record, stands_in_for},
+    agent::{Agent, temporary_network::stands_in_for},
+    migration::record,
 };
 
 const NAME: &str = "migration";

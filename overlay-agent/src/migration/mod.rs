@@ -22,8 +22,4 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::{
-    plan::plan,
-    route::{followed_by, stands_in_for},
-    step::step,
-};
+pub(crate) use self::{plan::plan, step::step};

@@ -11,7 +11,11 @@ use overlay_docker::{
     engine::{EngineNode, NetworkSpec, WholeService},
     is_our_driver,
 };
-use overlay_model::{Member, policy::Direction, spelling::LABELS};
+use overlay_model::{
+    Member,
+    policy::{Direction, network_rule},
+    spelling::LABELS,
+};
 use serde_json::json;
 
 use super::{
@@ -21,7 +25,6 @@ use super::{
 };
 use crate::{
     agent::Agent,
-    docker::is_network_rule,
     member::migration::{Action, Leg, PlainContainer},
 };
 
@@ -240,7 +243,7 @@ fn of_service(service: &WholeService, change: Change) -> Vec<String> {
     let (name, labels) = (&service.spec.name, service.spec.all_labels());
     let ours = labels
         .iter()
-        .filter(|(label, _)| LABELS.contains(&label.as_str()) || is_network_rule(label));
+        .filter(|(label, _)| LABELS.contains(&label.as_str()) || network_rule(label).is_some());
     let effect =
         |(label, value)| change.effect(&format!("The label `{label}: {value}` of service {name}"));
     let clients = match change {

@@ -1,7 +1,5 @@
 //! What a network is to become, and how far it has come. Pure.
 
-use std::collections::BTreeMap;
-
 use ipnet::IpNet;
 use overlay_api::{
     ApiError,
@@ -14,12 +12,11 @@ use overlay_docker::{
     is_our_driver,
 };
 use overlay_model::{ClusterNetwork, ClusterView, spelling, subnet::overlap};
-use serde::{Deserialize, Serialize};
 
-use crate::agent::read_options;
-
-/// The label of a temporary network that has its [`Journal`].
-const JOURNAL: &str = "migration.overlay-ebpf";
+use crate::agent::{
+    read_options,
+    temporary_network::{JOURNAL, Journal, journal, stands_in_for},
+};
 
 /// Containers search their networks in alphabetical order, and hardly any name lies between one and the same with this ending.
 const ENDING: &str = "--migrating";
@@ -27,39 +24,9 @@ const ENDING: &str = "--migrating";
 /// Docker's limit.
 const LONGEST_NAME: usize = 63;
 
-/// All that a migration stores. Everything else follows from Docker's objects.
-#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
-struct Journal {
-    /// The identifier of the network as it was found.
-    found: String,
-    from: NetworkSpec,
-    to: NetworkSpec,
-}
-
-/// The name of the network for which a temporary one stands in.
-pub(crate) fn stands_in_for(labels: &BTreeMap<String, String>) -> Option<String> {
-    Some(journal(labels)?.from.name)
-}
-
-/// The network whose changeable options, such as its policy, a temporary one follows. While there is none, it keeps them itself.
-pub(crate) fn followed_by<'a>(
-    temporary: &ClusterNetwork,
-    view: &'a ClusterView,
-) -> Option<&'a ClusterNetwork> {
-    let found = journal(&temporary.labels)?.from;
-    // The cluster keeps a network for a while after Docker has removed it, so it may still have one of an earlier migration.
-    let is_current =
-        |it: &&ClusterNetwork| is_our_driver(&found.driver) || it.created > temporary.created;
-    view.network(&found.name).filter(is_current)
-}
-
 pub(super) fn temporary_name(network: &str) -> String {
     let name = network.chars().take(LONGEST_NAME - ENDING.len());
     name.chain(ENDING.chars()).collect()
-}
-
-fn journal(labels: &BTreeMap<String, String>) -> Option<Journal> {
-    serde_json::from_str(labels.get(JOURNAL)?).ok()
 }
 
 /// What is known besides Docker's networks.

@@ -57,6 +57,13 @@ impl fmt::Display for Direction {
     }
 }
 
+/// The network and the list that a service's label such as `overlay.network.NAME.allow-from` sets.
+pub fn network_rule(label: &str) -> Option<(&str, Direction)> {
+    let (name, key) = label.strip_prefix("overlay.network.")?.rsplit_once('.')?;
+    let direction = Direction::BOTH.into_iter().find(|it| it.key() == key)?;
+    Some((name, direction))
+}
+
 /// Both lists as typed. One that is missing restricts nothing, and one that cannot be read allows nothing.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -13,14 +13,14 @@ use overlay_docker::{
 };
 use overlay_model::{
     Attachment, ClusterView, EndpointMode, PortRequest, PortSpec, PublishMode, ServiceId,
-    policy::GROUP,
+    policy::{GROUP, network_rule},
 };
 
 use super::{images, routers};
 use crate::{
     agent::Agent,
     docker::{
-        labels::{Labels, PUBLISH, SERVICE, network_rule, option_of},
+        labels::{Labels, PUBLISH, SERVICE, option_of},
         service_steps::{Wanted, networks_of},
     },
     owner::{Amendment, published_addresses},
@@ -56,8 +56,7 @@ pub(super) async fn apply(
     } else {
         problems.extend(routers::presume(agent, container, endpoints).await);
     }
-    let is_for_swarm =
-        |label: &str| label == GROUP || option_of(label).and_then(network_rule).is_some();
+    let is_for_swarm = |label: &str| label == GROUP || network_rule(label).is_some();
     for (label, _) in labels.extract_if(.., |label, _| is_for_swarm(label)) {
         problems.push(Problem::new(
             format!("the label {label} only has an effect on services of Docker Swarm"),

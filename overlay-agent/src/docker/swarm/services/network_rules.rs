@@ -1,28 +1,24 @@
 //! The labels by which a service sets the policy of one of its networks. Pure.
 //!
-//! A label may replace a list that the same service has set, and give a network its first one. Any other list it may only narrow. Without
+//! A label may replace a list that its service has set since it joined the network, and give a network its first one. Any other list it may only narrow. Without
 //! the label the list stays, so that removing a proxy opens nothing.
 //!
 //! The temporary network of a migration has the lists of the network for which it stands in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_cluster::state::{Change, ServiceEdit};
 use overlay_docker::engine::EngineService;
 use overlay_model::{
     ClusterNetwork, ClusterService, ClusterView,
-    policy::{Direction, STACK},
+    policy::{Direction, STACK, network_rule},
     rule,
 };
 
 use super::plan::{Plan, Survey};
 use crate::{
-    docker::{
-        labels::{network_rule, option_of},
-        service_steps::Step,
-        translation::service_id,
-    },
-    migration::{followed_by, stands_in_for},
+    agent::temporary_network::{followed_by, stands_in_for},
+    docker::{service_steps::Step, swarm::networks::Counterpart, translation::service_id},
     problems::Problem,
 };
 
@@ -34,8 +30,9 @@ pub(super) fn extend(plan: &mut Plan, survey: &Survey, view: &ClusterView) {
         let Some(known) = view.services.get(&service_id(&service.id)) else {
             continue;
         };
+        plan.steps.extend(forgetting(survey, service, known, view));
         for (label, list) in &service.labels {
-            let Some((name, direction)) = option_of(label).and_then(network_rule) else {
+            let Some((name, direction)) = network_rule(label) else {
                 continue;
             };
             let outcome = match network_of(survey, service, name, view) {
@@ -78,6 +75,52 @@ fn lasting_name(network: &ClusterNetwork) -> String {
     stands_in_for(&network.labels).unwrap_or_else(|| network.network.name.clone())
 }
 
+/// The label of a service in the cluster that has the list which the service has set last.
+fn record(network: &ClusterNetwork, direction: Direction) -> String {
+    format!("{}{}.{direction}", records(), lasting_name(network))
+}
+
+/// How the names of these labels begin.
+fn records() -> String {
+    format!("{}.set.", ClusterService::OF_DOCKER)
+}
+
+/// A service that leaves a network gives up its lists, because the name may come to mean another network.
+fn forgetting(
+    survey: &Survey,
+    service: &EngineService,
+    known: &ClusterService,
+    view: &ClusterView,
+) -> Option<Step> {
+    let prefix = records();
+    let labels = known.labels.keys().filter(|it| it.starts_with(&prefix));
+    let mut stale: BTreeSet<String> = labels.cloned().collect();
+    if stale.is_empty() {
+        return None;
+    }
+    let networks = survey.resolve(service.networks.keys(), view);
+    for id in service.networks.keys() {
+        if survey.networks.get(id) != Some(&Counterpart::Foreign) {
+            // One that the cluster does not have yet may be the new network of a migration.
+            let network = networks.get(id)?;
+            for direction in Direction::BOTH {
+                stale.remove(&record(network, direction));
+            }
+        }
+    }
+    (!stale.is_empty()).then(|| Step {
+        service: service.name.clone(),
+        action: "give up the lists of its former networks".to_owned(),
+        change: Change::UpdateService {
+            service: known.id,
+            edit: Box::new(ServiceEdit {
+                remove_labels: stale,
+                ..ServiceEdit::default()
+            }),
+        },
+    })
+}
+
 /// A stack's network also has its short name.
 fn network_of<'a>(
     survey: &Survey,
@@ -104,11 +147,7 @@ fn steps(
     if present == Some(&list) || rule::parse(&list).is_err() {
         return Ok(Vec::new());
     }
-    let record = format!(
-        "{}.set.{}.{key}",
-        ClusterService::OF_DOCKER,
-        lasting_name(network)
-    );
+    let record = record(network, direction);
     let other = present.filter(|it| service.labels.get(&record) != Some(it));
     if let Some(other) = other.filter(|it| !is_within(&list, it)) {
         return Err(Problem::new(

@@ -685,8 +685,8 @@ fn new_rules_apply_although_the_rest_of_an_update_cannot() {
 fn a_label_sets_a_networks_list_but_only_narrows_one_that_others_have_set() {
     const LABEL: &str = "overlay.network.net1.allow-from";
     // Returns the network's list, and the problems.
-    let deploy = |view: &mut ClusterView, labels: &[(&str, &str)]| {
-        let survey = survey(&[web(1, "", labels)]);
+    let deploy_on = |network, view: &mut ClusterView, labels: &[(&str, &str)]| {
+        let survey = survey(&[web(network, "", labels)]);
         settle(&survey, view);
         let mut plan = survey.plan(view);
         network_rules::extend(&mut plan, &survey, view);
@@ -703,6 +703,7 @@ fn a_label_sets_a_networks_list_but_only_narrows_one_that_others_have_set() {
             plan.problems.len(),
         )
     };
+    let deploy = |view: &mut ClusterView, labels: &[(&str, &str)]| deploy_on(1, view, labels);
     let mut view = empty();
     for (labels, list, problems) in [
         (&[(LABEL, "stack")][..], "stack", 0),
@@ -721,6 +722,14 @@ fn a_label_sets_a_networks_list_but_only_narrows_one_that_others_have_set() {
             "{labels:?}"
         );
     }
+
+    // While the service is elsewhere, the network may be created again with the same list as its own.
+    let mut later = view.clone();
+    deploy_on(2, &mut later, &[]);
+    assert_eq!(
+        deploy(&mut later, &[(LABEL, "any")]),
+        ("stack proxy".to_owned(), 1)
+    );
 
     let options = &mut view.networks.get_mut(&vni(1)).unwrap().options;
     options.insert("allow-from".to_owned(), "stack backup".to_owned());
