@@ -207,9 +207,10 @@ fn failures_on_a_worker_are_named_on_the_manager_and_mend_themselves() {
         scene.expect_named("could not update the multicast groups of endpoint two");
     });
 
-    let more: Vec<_> = (0..4)
-        .map_while(|number| scene.swarm.guest(1, BLUE, &format!("more{number}")).ok())
-        .collect();
+    let attach = |number| scene.swarm.guest(1, BLUE, &format!("more{number}"));
+    let more = [0, 1, 2].map(|number| attach(number).expect("room"));
+    let refusal = attach(3).expect_err("no room");
+    assert!(format!("{refusal:#}").contains("4 of 4"), "{refusal:#}");
     scene.expect_named("datapath.limits");
     drop(more);
     scene.expect_healthy("with room");

@@ -210,7 +210,8 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::lru::<FragmentKey, Fragment>(map::FRAGMENT, 4096),
         table_spec(Table::Transit).sized(endpoints),
         table_spec(Table::OwnAddress),
-        table_spec(Table::Namespace).sized(endpoints),
+        // The host's own namespace has an entry, too.
+        table_spec(Table::Namespace).sized(endpoints.saturating_add(1)),
         MapSpec::lru::<OriginalDestinationKey, OriginalDestination>(
             map::ORIGINAL_DESTINATION,
             sockets,
