@@ -40,11 +40,11 @@ const APT: Manager = Manager {
 };
 const PURGE: &str = "apt-get purge --yes overlay 2>&1";
 
-/// rpm only warns of a script that fails, so every unexpected message is a failure. An upgrade has two notices, and
+/// rpm only warns of a script that fails, so every unexpected message is a failure. An installation names the next step, and
 /// a removal lists what it removes from the kernel.
 const BY_RPM: Manager = Manager {
     install: "said=$(rpm --force-debian --upgrade /share/overlay.rpm 2>&1); echo \"$said\" >&2; \
-        test -z \"$(sed \"/removed 'softdep' lines/d; /pass the host's forward rules/d\" <<<$said)\"",
+        test \"$said\" = \"overlay: next, run 'overlay doctor' to check this node.\"",
     install_former: "rpm --force-debian --install /share/former.rpm",
     remove:
         "said=$(rpm --force-debian --erase overlay 2>&1 | grep -v '^removed '); echo \"$said\" >&2
