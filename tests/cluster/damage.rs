@@ -52,6 +52,7 @@ enum Cure {
 
 const NODE: &str = "swarm/node.json";
 const VIEW: &str = "swarm/view.json";
+const VIEW_CHANGES: &str = "swarm/view-changes.log";
 const CERTIFICATE: &str = "swarm/certificates/node.pem";
 const LOG: &str = "swarm/managers.redb";
 const LOCK: &str = "swarm/lock.json";
@@ -182,7 +183,7 @@ impl Patient {
             let is_aside = [".old-", "damaged", "-before."]
                 .iter()
                 .any(|part| name.contains(part));
-            let mut kinds = [NODE, VIEW, CERTIFICATE, LOG, LOCK]
+            let mut kinds = [NODE, VIEW, VIEW_CHANGES, CERTIFICATE, LOG, LOCK]
                 .into_iter()
                 .chain(OTHERS);
             assert!(
@@ -263,7 +264,7 @@ fn the_only_manager_repairs_its_files_or_takes_a_backup() {
 fn a_worker_repairs_its_files_or_says_what_to_do() {
     let mut rows = vec![(CERTIFICATE, Cure::Rejoin), (ENDPOINT, Cure::Attach)];
     rows.extend(
-        [NODE, VIEW]
+        [NODE, VIEW, VIEW_CHANGES]
             .into_iter()
             .chain(OTHERS)
             .map(|kind| (kind, Cure::Itself)),
