@@ -15,7 +15,8 @@ use nix::{
 use rand::{SeedableRng as _, rngs::StdRng};
 
 use self::{
-    case::{Case, Offloads},
+    case::{Case, Kind, Offloads, Way},
+    probe::Arrival,
     side::Side,
 };
 use crate::{
@@ -115,7 +116,11 @@ fn differences(swarm: &Swarm, [bridge, ours]: [&Side; 2], cases: &[Case]) -> Res
         let lost = seen.lost as u64;
         let is_accounted_for = (lost..=lost * case.most_packets()).contains(&counted);
         let is_worse = seen.lost > expected.lost || seen.is_reordered && !expected.is_reordered;
-        if seen.arrival != expected.arrival || is_worse || !is_accounted_for {
+        // An unconnected raw socket of IPv6 learns no MTU (`rawv6_err`), so on the bridge its large answers may never arrive.
+        let is_better = (case.kind, case.way, case.is_v4)
+            == (Kind::OtherProtocol, Way::Outside, false)
+            && (expected.arrival, seen.arrival) == (Arrival::Received, Arrival::Echoed);
+        if seen.arrival != expected.arrival && !is_better || is_worse || !is_accounted_for {
             differences.push(format!(
                 "{case:?}: on the bridge {expected:?}, here {seen:?} and {counted} packets counted as dropped"
             ));
