@@ -76,9 +76,11 @@ fn a_node_waits_for_its_address(scene: &Scene) {
     await_address(scene, b);
 }
 
-/// 0.7.0 could leave a node there.
+/// 0.7.0 could leave a node at the address of its default route.
 fn a_node_returns_from_another_address(scene: &Scene) {
     let (b, public) = (VPN[B], scene.0.address(B));
+    let router = scene.0.address(A);
+    scene.sh(B, &format!("ip route replace default via {router}"));
     let config = "/etc/overlay/agent.yaml";
     scene.sh(B, &format!(
         "cp {config} /tmp/before; echo 'cluster: {{advertise: {public}}}' >>{config}; systemctl restart overlay-agent"
