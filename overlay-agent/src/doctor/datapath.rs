@@ -152,9 +152,8 @@ pub(crate) fn connections(status: &Status) -> Option<Check> {
 /// Maps that will soon be full.
 pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
     /// The key in `datapath.limits` for each map. The other maps never fill before these, or evict old entries.
-    const KEYS: [(Table, &str); 17] = [
+    const KEYS: [(Table, &str); 16] = [
         (Table::Endpoint, "endpoints"),
-        (Table::Namespace, "endpoints"),
         (Table::Listener, "endpoints"),
         (Table::Route, "routes"),
         (Table::Block, "blocks"),

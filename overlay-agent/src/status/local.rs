@@ -1,7 +1,7 @@
 //! This node and its networks, as the API describes them.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr},
 };
 
@@ -105,6 +105,13 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
                 // The tables of endpoints change without being counted anew.
                 Some(Table::Endpoint) => shared.directory().addresses() as u64,
                 Some(Table::Interface | Table::LocalMac) => shared.directory().len() as u64,
+                Some(Table::Namespace) => {
+                    let directory = shared.directory();
+                    let cookies: BTreeSet<_> =
+                        directory.iter().filter_map(|it| it.cookie).collect();
+                    // And the host's.
+                    cookies.len() as u64 + 1
+                }
                 Some(table) => entries(table),
                 None if map.name == "FLOW_QUEUE" => {
                     shared.flows.last().transient.min(map.capacity.into())
