@@ -52,11 +52,12 @@ impl Scene {
         self.sh(B, &format!("{INSIDE} bash -o pipefail -ec 'for name in {LOOKED_UP}; do getent hosts $name | sort; done'"))
     }
 
+    /// Each lookup that waits has a socket, and the resolver waits for ten seconds.
     pub(crate) fn assert_no_lookup_fails_during(&self, script: &str) {
         let found = self.sh(
             B,
             &format!(
-                "{INSIDE} rm -f /stop; {INSIDE} python3 -S /share/lookups.py {LOOKED_UP} & sleep 1
+                "{INSIDE} rm -f /stop; {INSIDE} prlimit --nofile=4096: python3 -S /share/lookups.py {LOOKED_UP} & sleep 1
             {{ {script}; sleep 3; {INSIDE} touch /stop; }} >&2; wait $!"
             ),
         );
