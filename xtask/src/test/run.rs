@@ -55,6 +55,9 @@ const PACKAGES: [&str; 23] = [
 /// Begins the names of the tests that the release gate leaves to the nightly run. Each can take an hour.
 const GENERATED_DAYS: &str = "administrator::generated_day";
 
+/// The quick run's test of protection. The gate has a longer history from the same generator.
+const SHORT_HISTORY: &str = "short_history_of_faults";
+
 /// Adds the phases of the run to `summary`. `seeds` are environment variables for the tests.
 pub(super) fn run(
     options: &Options,
@@ -192,7 +195,7 @@ fn build(suites: &[Suite], targets: &[&str], tooling: &ToolOptions) -> Result<()
 /// A suite that cannot run, and why.
 type Unavailable = (Suite, anyhow::Error);
 
-/// Gets nextest, and the programs, Debian systems, kernels and the earlier release that the suites need.
+/// Gets nextest, and the programs, Debian systems, kernels and the earlier releases that the suites need.
 fn fetch_all(
     suites: &[Suite],
     options: &Options,
@@ -215,6 +218,10 @@ fn fetch_all(
     {
         let name = format!("building release {}", options.from);
         phases.push(Phase::prepare(&name, || upgrade::programs(&options.from))?.1);
+    }
+    if suites.contains(&Suite::Upgrade) {
+        let name = format!("building release {}", upgrade::OUTDATED);
+        phases.push(Phase::prepare(&name, || upgrade::programs(upgrade::OUTDATED))?.1);
     }
     Ok((nextest, phases, unavailable))
 }
@@ -271,6 +278,7 @@ fn filterset(suites: &[Suite], options: &Options) -> String {
     let without_days = || format!("not (binary(=lifecycle) & test(/^{GENERATED_DAYS}/))");
     parts.extend(options.full.then(without_days));
     parts.extend(options.full.then(|| format!("not test(={LOGGING})")));
+    parts.extend(options.full.then(|| format!("not test({SHORT_HISTORY})")));
     match &options.filter {
         // `\u{…}` keeps every character a part of the name.
         Some(filter) => parts.push(format!("test(~{})", filter.escape_unicode())),
