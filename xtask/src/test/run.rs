@@ -55,9 +55,6 @@ const PACKAGES: [&str; 23] = [
 /// Begins the names of the tests that the release gate leaves to the nightly run. Each can take an hour.
 const GENERATED_DAYS: &str = "administrator::generated_day";
 
-/// The quick run's test of protection. The gate has a longer history from the same generator.
-const SHORT_HISTORY: &str = "short_history_of_faults";
-
 /// Adds the phases of the run to `summary`. `seeds` are environment variables for the tests.
 pub(super) fn run(
     options: &Options,
@@ -278,7 +275,6 @@ fn filterset(suites: &[Suite], options: &Options) -> String {
     let without_days = || format!("not (binary(=lifecycle) & test(/^{GENERATED_DAYS}/))");
     parts.extend(options.full.then(without_days));
     parts.extend(options.full.then(|| format!("not test(={LOGGING})")));
-    parts.extend(options.full.then(|| format!("not test({SHORT_HISTORY})")));
     match &options.filter {
         // `\u{…}` keeps every character a part of the name.
         Some(filter) => parts.push(format!("test(~{})", filter.escape_unicode())),
