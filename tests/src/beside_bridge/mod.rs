@@ -119,6 +119,7 @@ fn differences(swarm: &Swarm, [bridge, ours]: [&Side; 2], cases: &[Case]) -> Res
         // An unconnected raw socket of IPv6 learns no MTU (`rawv6_err`), so on the bridge its large answers may never arrive.
         let is_better = (case.kind, case.way, case.is_v4)
             == (Kind::OtherProtocol, Way::Outside, false)
+            && case.size > ours.mtu
             && (expected.arrival, seen.arrival) == (Arrival::Received, Arrival::Echoed);
         if seen.arrival != expected.arrival && !is_better || is_worse || !is_accounted_for {
             differences.push(format!(
