@@ -69,7 +69,7 @@ impl Labels {
         let mut read = Self::default();
         for (label, value) in labels {
             if let Some(option) = option_of(label)
-                && let Err(problem) = read.set(option, value.trim(), mode)
+                && let Err(problem) = read.set(label, option, value.trim(), mode)
             {
                 let detail = format!("invalid label {label}: {problem}");
                 let remedy = if label == PUBLISH {
@@ -98,7 +98,13 @@ impl Labels {
         self.drain_s.is_some() || !self.options.is_empty()
     }
 
-    fn set(&mut self, option: &str, value: &str, mode: PublishMode) -> Result<(), String> {
+    fn set(
+        &mut self,
+        label: &str,
+        option: &str,
+        value: &str,
+        mode: PublishMode,
+    ) -> Result<(), String> {
         if value.len() > LONGEST {
             return Err(format!("it is longer than {LONGEST} bytes"));
         }
@@ -114,7 +120,7 @@ impl Labels {
                 self.drain_s = Some(seconds);
                 return Ok(());
             }
-            _ if network_rule(&format!("{PREFIX}{option}")).is_some() => {
+            _ if network_rule(label).is_some() => {
                 return rule::parse(value).map(drop);
             }
             "group" => {

@@ -37,7 +37,7 @@ use overlay_api::ApiError;
 use overlay_datapath::{
     bpf::{Deadline, KernelDatapath, forget_logged_flows, renew_deadline},
     control::{
-        BackendCleanup, Captures, Expected, OperationError, Reconciler, Table,
+        BackendCleanup, Captures, Expected, OperationError, Reconciler,
         planner::{Plan, RemoteListeners},
         policy::IdentityChanges,
     },
@@ -167,7 +167,7 @@ pub(crate) async fn call<T: Send + 'static>(
     ask(commands, |answer| {
         Command::Call(Call(Box::new(|owner| {
             let result = work(owner);
-            owner.follow_edge();
+            owner.conclude();
             reply(answer, result);
         })))
     })
@@ -219,7 +219,7 @@ impl Owner {
 
     fn execute(&mut self, command: Command) {
         match command {
-            // It follows the edge before it answers.
+            // It concludes before it answers.
             Command::Call(Call(work)) => return work(self),
             Command::Apply(plan, answer) => {
                 self.apply(plan);
@@ -272,7 +272,15 @@ impl Owner {
             Command::Sweep => self.sweep(),
             Command::Refresh => self.refresh(),
         }
+        self.conclude();
+    }
+
+    /// Follows every command, because nearly any of them can change any table.
+    fn conclude(&mut self) {
         self.follow_edge();
+        if let Some(tables) = self.reconciler.tables() {
+            self.shared.summary_mut().count(tables);
+        }
     }
 
     fn apply(&mut self, plan: Plan) {
@@ -317,22 +325,7 @@ impl Owner {
             }
         }
         self.end_flows();
-        let mut summary = self.shared.summary_mut();
-        self.summarise_omissions(&mut summary);
-        if let Some(tables) = self.reconciler.tables() {
-            for table in [
-                Table::Backend,
-                Table::BackendStamp,
-                Table::LocalTask,
-                Table::Ring,
-                Table::Client,
-                Table::Port,
-                Table::PortRange,
-                Table::Vip,
-            ] {
-                summary.entries.insert(table, tables.len(table));
-            }
-        }
+        self.summarise_omissions(&mut self.shared.summary_mut());
     }
 
     /// Terminates the flows and sockets of backends that were removed from the maps.
@@ -350,12 +343,6 @@ impl Owner {
                 self.note_failure("could not update routes to remote endpoints", &error);
             }
         }
-        let tables = self.reconciler.tables();
-        let routes = tables.map_or(0, |tables| tables.len(Table::Route));
-        self.shared
-            .summary_mut()
-            .entries
-            .insert(Table::Route, routes);
     }
 
     /// Copies the current state of the maps into the shared summary.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use overlay_datapath::control::{
     OperationError,
-    policy::{IdentityChanges, Policies, TABLES},
+    policy::{IdentityChanges, Policies},
 };
 use overlay_model::{Attachment, policy::EndpointPolicy};
 use tracing::debug;
@@ -55,12 +55,6 @@ impl Owner {
     }
 
     pub(super) fn summarise_policies(&self) {
-        let mut summary = self.shared.summary_mut();
-        summary.omitted_entries = self.reconciler.omitted_entries();
-        if let Some(tables) = self.reconciler.tables() {
-            summary
-                .entries
-                .extend(TABLES.map(|table| (table, tables.len(table))));
-        }
+        self.shared.summary_mut().omitted_entries = self.reconciler.omitted_entries();
     }
 }

@@ -91,6 +91,8 @@ pub(crate) struct Summary {
     pub(crate) tunnel: u32,
     /// Entries of each table.
     pub(crate) entries: BTreeMap<Table, usize>,
+    /// The blocks of addresses that nodes have.
+    pub(crate) blocks: usize,
     /// The number of entries that did not fit, per table.
     pub(crate) omitted_entries: BTreeMap<Table, usize>,
     /// Largest layer-3 packet inside each network, bytes.
@@ -272,6 +274,11 @@ impl Shared {
 }
 
 impl Summary {
+    pub(crate) fn count(&mut self, tables: &Tables) {
+        let counts = Table::ALL.map(|table| (table, tables.len(table)));
+        self.entries.extend(counts);
+    }
+
     /// Copies the current state of the tables.
     pub(crate) fn update(
         &mut self,
@@ -279,16 +286,12 @@ impl Summary {
         underlay_routes: &BTreeMap<IpAddr, UnderlayRoute>,
         configured: Encap,
     ) {
-        self.entries = Table::ALL
-            .into_iter()
-            .map(|table| (table, tables.len(table)))
-            .collect();
+        self.count(tables);
         // The table also contains the probes' addresses, and subnets, which match unassigned addresses.
         let blocks = tables.blocks.iter();
         let of_nodes =
             blocks.filter(|((vni, _), route)| *vni != Vni::PROBES && route.peer != PeerId::NOBODY);
-        let of_nodes = of_nodes.count();
-        self.entries.insert(Table::Block, of_nodes);
+        self.blocks = of_nodes.count();
         self.mtus = tables
             .networks
             .iter()

@@ -1,7 +1,7 @@
 //! This node and its networks, as the API describes them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr},
 };
 
@@ -102,16 +102,10 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         MapUse {
             name: map.name.clone(),
             entries: match table {
-                // The tables of endpoints change without being counted anew.
+                // These tables also have the entries of probes, which count against no limit.
                 Some(Table::Endpoint) => shared.directory().addresses() as u64,
-                Some(Table::Interface | Table::LocalMac) => shared.directory().len() as u64,
-                Some(Table::Namespace) => {
-                    let directory = shared.directory();
-                    let cookies: BTreeSet<_> =
-                        directory.iter().filter_map(|it| it.cookie).collect();
-                    // And the host's.
-                    cookies.len() as u64 + 1
-                }
+                Some(Table::Interface) => shared.directory().len() as u64,
+                Some(Table::Block) => summary.blocks as u64,
                 Some(table) => entries(table),
                 None if map.name == "FLOW_QUEUE" => {
                     shared.flows.last().transient.min(map.capacity.into())
@@ -146,7 +140,7 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         networks: entries(Table::Network),
         peers: entries(Table::Peer),
         routes: entries(Table::Route),
-        blocks: entries(Table::Block),
+        blocks: summary.blocks as u64,
         programmed_ms: u64::try_from(summary.programmed.as_millis()).unwrap_or(u64::MAX),
         maps: maps.collect(),
         flow_owners: flow_owners(shared),

@@ -52,6 +52,10 @@ fn status_tells_what_the_agent_is_and_has() {
     assert_eq!(entries("INTERFACE"), Some(1), "{status}");
     assert_eq!(entries("PEER"), Some(1), "{status}");
     assert!(entries("CACHE") > Some(0), "{status}");
+    for map in ["STATION", "NAMESPACE", "TRANSIT"] {
+        let in_kernel = Pinned::of(&single.a).entries(map).expect("entries");
+        assert_eq!(entries(map), Some(in_kernel.len() as u64), "{map}");
+    }
     assert!(text.contains("Node:           a (192.0.2.1)"), "{text}");
     status_answers_while_containers_come_and_go(&single);
 }

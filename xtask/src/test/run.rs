@@ -209,16 +209,12 @@ fn fetch_all(
         nextest::find(install)
     })?;
     let mut phases = vec![downloading];
-    if suites
-        .iter()
-        .any(|it| matches!(it, Suite::Upgrade | Suite::Package))
-    {
-        let name = format!("building release {}", options.from);
-        phases.push(Phase::prepare(&name, || upgrade::programs(&options.from))?.1);
-    }
-    if suites.contains(&Suite::Upgrade) {
-        let name = format!("building release {}", upgrade::OUTDATED);
-        phases.push(Phase::prepare(&name, || upgrade::programs(upgrade::OUTDATED))?.1);
+    let upgrades = suites.contains(&Suite::Upgrade);
+    let previous = (upgrades || suites.contains(&Suite::Package)).then_some(&*options.from);
+    let outdated = upgrades.then_some(upgrade::OUTDATED);
+    for release in previous.into_iter().chain(outdated) {
+        let name = format!("building release {release}");
+        phases.push(Phase::prepare(&name, || upgrade::programs(release))?.1);
     }
     Ok((nextest, phases, unavailable))
 }

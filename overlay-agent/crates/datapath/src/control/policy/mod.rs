@@ -30,7 +30,7 @@ use self::{
 use super::{Change, Key, Row, Table, Tables, order::rank};
 
 /// The tables that are planned here.
-pub const TABLES: [Table; 6] = [
+const TABLES: [Table; 6] = [
     Table::Ports,
     Table::Rule,
     Table::Identity,
