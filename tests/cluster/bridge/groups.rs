@@ -28,11 +28,15 @@ fn listener(member: &Member) -> UdpSocket {
 
 /// Each datagram has its destination as text.
 fn send(member: &Member, to: &str, count: usize) {
+    send_text(member, to, to, count);
+}
+
+fn send_text(member: &Member, to: &str, text: &str, count: usize) {
     let socket = socket(member.namespace(), 0);
     socket.set_broadcast(true).expect("broadcasts");
     for _ in 0..count {
         socket
-            .send_to(to.as_bytes(), SocketAddr::new(address(to), PORT))
+            .send_to(text.as_bytes(), SocketAddr::new(address(to), PORT))
             .expect("a datagram");
     }
 }
@@ -44,9 +48,16 @@ fn await_delivery(sender: &Member, to: &str, listener: &UdpSocket) {
     });
 }
 
-/// How many datagrams a member has received. After the `expected` ones, it is sent a marker, which ends the count.
-fn count(sender: &Member, member: &Member, listener: &UdpSocket, expected: usize) -> usize {
-    let mut received = iter::from_fn(|| {
+/// How many datagrams a member has received, except those with an `ignored` text. After the `expected` ones, it is sent a
+/// marker, which ends the count.
+fn count(
+    sender: &Member,
+    member: &Member,
+    listener: &UdpSocket,
+    expected: usize,
+    ignored: &[&str],
+) -> usize {
+    let received = iter::from_fn(|| {
         let mut text = None;
         eventually("a datagram", || {
             text = answer(listener);
@@ -54,6 +65,7 @@ fn count(sender: &Member, member: &Member, listener: &UdpSocket, expected: usize
         });
         text
     });
+    let mut received = received.filter(|text| !ignored.contains(&text.as_str()));
     let awaited = received.by_ref().take(expected).count();
     let marker = member.v4().to_string();
     send(sender, &marker, 1);
@@ -72,7 +84,7 @@ fn by_default_multicast_and_broadcast_stay_on_their_node() {
         await_delivery(&sender, to, &here);
     }
 
-    assert_eq!(count(&sender, &far, &there, 0), 0);
+    assert_eq!(count(&sender, &far, &there, 0, &[]), 0);
 }
 
 #[test]
@@ -92,8 +104,9 @@ fn with_the_option_each_listener_of_any_node_gets_one_copy_and_nobody_else() {
         await_delivery(&sender, to, &everybody);
     }
     let listeners = [&near, &far[0], &far[1]];
+    // A copy waits in a processor's queue, where the marker can overtake it. So one that `await_delivery` sent can come late.
     let receive = |expected| -> [usize; 3] {
-        array::from_fn(|place| count(&sender, &members[place], listeners[place], expected))
+        array::from_fn(|at| count(&sender, &members[at], listeners[at], expected, &GROUPS))
     };
     let received_by_idle = || {
         idle.each_ref()
@@ -110,7 +123,7 @@ fn with_the_option_each_listener_of_any_node_gets_one_copy_and_nobody_else() {
         receive(0);
         let before = received_by_idle();
         let copies = counted(&swarm, || {
-            send(&sender, group, 10);
+            send_text(&sender, group, "counted", 10);
             assert_eq!(receive(10), [10; 3], "{group}");
         });
 
