@@ -299,7 +299,9 @@ fn write(path: &Path, attachment: &Attachment) -> Result<(), StoreError> {
         fs::write(&unfinished, &text)?;
         fs::rename(&unfinished, path)
     };
-    Ok(write().map_err(FileError::of("write", path))?)
+    // On a full disk, each failed start of a task would leave a file.
+    let written = write().inspect_err(|_| drop(overlay_files::remove(&unfinished)));
+    Ok(written.map_err(FileError::of("write", path))?)
 }
 
 /// The host interface of an endpoint whose file cannot be read: from the file if it has that field, else from the
@@ -346,6 +348,18 @@ mod tests {
                 .unwrap()
                 .is_empty()
         );
+    }
+
+    #[test]
+    fn a_failed_write_leaves_no_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path(), directory.path()).unwrap();
+        let endpoint = attachment(1);
+        fs::create_dir(store.path(&endpoint.id)).unwrap();
+
+        store.save(&endpoint).unwrap_err();
+
+        assert_eq!(fs::read_dir(&store.directory).unwrap().count(), 1);
     }
 
     #[test]
