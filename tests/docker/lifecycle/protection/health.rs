@@ -71,6 +71,18 @@ impl Stage {
         Ok(())
     }
 
+    /// Returns whether there were any. When Docker 28 repeats the start of a task, it can take the exit of the first attempt for that
+    /// of the second. It then releases the networks of all drivers, and leaves the task running. Docker 29.7 ignores such an exit
+    /// (moby/moby#46212).
+    pub(super) fn kill_tasks_without_networks(&self) -> bool {
+        let script = r#"for id in $(docker ps --quiet); do
+            if [ -z "$(docker inspect --format '{{.NetworkSettings.SandboxKey}}' $id)" ] &&
+                journalctl --unit=docker --grep="cannot delete running task $id" >/dev/null; then docker kill $id; fi
+        done"#;
+        let killed = HOSTS.map(|host| self.scene.0[host].sh(script).unwrap_or_default());
+        killed.iter().any(|ids| !ids.trim().is_empty())
+    }
+
     /// Fails unless each kind of probe has arrived where no rule forbids it.
     pub(super) fn check_controls(&self) -> Result<()> {
         for control in CONTROLS {

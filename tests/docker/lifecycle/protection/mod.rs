@@ -137,7 +137,11 @@ impl Play {
     /// New containers must work, too. They come second, because a start could repair what nothing else does.
     fn recover(&mut self) -> Result<()> {
         let mut wanted = tasks(self.services.iter().copied());
-        let health = self.stage.await_health(&self.contract, &wanted);
+        let mut health = self.stage.await_health(&self.contract, &wanted);
+        if health.is_err() && self.stage.kill_tasks_without_networks() {
+            self.say("killed tasks from which dockerd had taken all networks");
+            health = self.stage.await_health(&self.contract, &wanted);
+        }
         health.context("the hosts do not recover")?;
         self.say("all that is allowed works");
         for host in HOSTS {

@@ -15,7 +15,8 @@ use crate::NAMES;
 /// How many seconds of the journals are shown before and after the first leak.
 const CONTEXT: Time = 15.0;
 
-const STATE: &str = "timeout 20 docker ps --all --format '{{.Names}} {{.Status}}' || true; timeout 60 overlay doctor 2>&1 | grep -v ^✓ || true";
+const STATE: &str = "timeout 20 docker ps --all --format '{{.Names}} {{.Status}}' || true; timeout 60 overlay doctor 2>&1 | grep -v ^✓ || true
+    timeout 20 overlay endpoint ls 2>&1 || true";
 const TASKS: &str = "timeout 20 docker node ls 2>&1 || true; for service in $(timeout 20 docker service ls --quiet); do
     timeout 20 docker service ps --no-trunc --format '{{.Name}} {{.Node}} {{.DesiredState}} {{.CurrentState}} {{.Error}}' $service 2>&1 || true; done";
 
@@ -83,7 +84,7 @@ impl Stage {
         lines
     }
 
-    /// What Docker and `doctor` say.
+    /// What Docker and the agents say.
     pub(super) fn describe_hosts(&self) -> Vec<String> {
         let mut lines = self.ask_each(STATE);
         lines.push(self.scene.0[MANAGER].sh(TASKS).unwrap_or_default());
