@@ -61,6 +61,27 @@ fn no_lookup_fails_during_an_upgrade() {
     scene.sh(B, "systemctl is-active asker");
 }
 
+/// The gateway becomes a port of Docker's bridge, and the routing mesh gets another front address.
+#[test]
+#[ignore = "`cargo xtask test package` makes the packages"]
+fn no_client_repeats_a_syn_during_an_upgrade() {
+    let scene = former_swarm(&NAMES[..=A]);
+    scene.sh(A, DEPLOY);
+    scene.await_success(A, SETTLED);
+    let port = scene.port(A, 8080);
+    port.await_answer(AGREED).expect("an answer");
+
+    let record = scene.client().without_lost_syn(|| {
+        let load = port.load(CLIENTS, INTERVAL);
+        scene.sh(A, "apt-get install --yes /share/overlay.deb");
+        scene.await_success(A, "journalctl --unit overlay-agent | grep front=172.18.0.2");
+        scene.sh(A, "overlay repair");
+        load.stop()
+    });
+
+    record.expect("requests").assert_answered();
+}
+
 #[test]
 #[ignore = "`cargo xtask test package` makes the packages"]
 fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_and_a_restore() {

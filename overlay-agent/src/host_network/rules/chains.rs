@@ -113,7 +113,8 @@ impl Table {
             chains.extend(alias::chains(self));
         }
         if self.is_steered() {
-            chains.extend(steering::chains(self.front(), self.words().1));
+            let (dockers, own) = (self.front(), self.words().1);
+            chains.extend(steering::chains(dockers, own, &self.devices()));
         }
         chains
     }
@@ -231,11 +232,8 @@ impl Table {
                 .to_owned(),
         ];
         if self.is_steered() {
-            // Until the programs have Docker's front address, their replies find no connection. They come again with that address.
-            containers.push(format!(
-                "ip saddr {front} ip saddr set {} meta mark set {REASSEMBLE:#x} dup to {front} drop",
-                self.front()
-            ));
+            let again = steering::answer_again(self.front(), front);
+            containers.push(format!("ip saddr {front} {again}"));
         }
         let routable = if is_v4 {
             "ip daddr != 127.0.0.0/8"
